@@ -107,9 +107,14 @@ pub(crate) async fn properties<const N: usize>(unit: &str, names: [&str; N]) -> 
 
 /// Returns the last lines of a unit's log, indented. `since` is a time in Unix seconds.
 pub async fn log_tail(unit: &str, since: u64) -> String {
+    log_lines(unit, since, LOG_LINES).await
+}
+
+/// As [`log_tail`], with at most `count` lines.
+pub(crate) async fn log_lines(unit: &str, since: u64, count: usize) -> String {
     // The journal may not have stored the last words of a process yet.
     let _ = run("journalctl", &["--sync"]).await;
-    let filters = [format!("--unit={unit}"), format!("--since=@{since}"), format!("--lines={LOG_LINES}")];
+    let filters = [format!("--unit={unit}"), format!("--since=@{since}"), format!("--lines={count}")];
     // With `--since`, `--lines` would count from the start.
     let arguments = filters.iter().map(String::as_str).chain(["--reverse", "--output=cat", "--quiet"]);
     match run("journalctl", &arguments.collect::<Vec<_>>()).await {

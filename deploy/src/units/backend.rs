@@ -13,7 +13,7 @@ use super::definition::Definition;
 use super::history::History;
 use super::release::{Release, Snapshot};
 use super::startup::{self, Failure};
-use super::{account, names, one_off};
+use super::{account, installed, names, one_off};
 use crate::driver::registry::Registry;
 use crate::driver::{self, Backend, Candidate, Deployment, Options, Tool, machines};
 use crate::machine::inventory;
@@ -209,11 +209,11 @@ impl Backend for Units<'_> {
     async fn failure(&self, problem: &str) -> Failure {
         let worker = self.registry.crashed_worker(self.version()).await;
         let unit = worker.map_or_else(|| self.release.unit(), |name| self.release.unit().worker(&name));
-        Failure { unit, problem: problem.to_owned() }
+        Failure::new(unit, problem.to_owned())
     }
 
     async fn explain(&self, failure: &Failure) -> CommandError {
-        failure.to_error(self.log_since).await
+        failure.to_error(&self.definition, self.log_since).await
     }
 
     async fn begin_withdrawal(&mut self) -> Result<()> {
@@ -231,7 +231,8 @@ impl Backend for Units<'_> {
                 say(&format!("starting {} again", release.version));
                 release.unit().start().await?;
                 if let Some(failure) = startup::await_program(&release.unit(), release).await? {
-                    return Err(self.explain(&failure).await);
+                    let definition = installed::definition(release, self.registry)?;
+                    return Err(failure.to_error(&definition, self.log_since).await);
                 }
             }
         }

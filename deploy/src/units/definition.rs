@@ -220,3 +220,17 @@ impl Definition {
         format!("kenger deploy {} {} -- {}", self.unit.namespace, flags.join(" "), self.command())
     }
 }
+
+#[cfg(test)]
+impl Definition {
+    pub(super) fn example(directory: &std::path::Path) -> Self {
+        Self {
+            unit: Unit::new(&"shop".parse().unwrap(), &"v2".parse().unwrap()),
+            directory: directory.to_owned(),
+            invocation: Invocation { program: Some("app".into()), ..Invocation::default() },
+            variables: Vec::new(),
+            endpoints: Vec::new(),
+            lifecycle: Lifecycle::default(),
+        }
+    }
+}

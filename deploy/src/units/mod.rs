@@ -14,6 +14,7 @@ mod attempt;
 mod backend;
 mod cleanup;
 mod definition;
+mod diagnosis;
 mod environment;
 mod expansion;
 mod files;

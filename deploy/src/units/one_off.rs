@@ -49,7 +49,7 @@ pub(super) async fn run_before(
         }
         () = interrupt.cancelled() => "was interrupted".to_owned(),
     };
-    Ok(Some(Failure { unit, problem: format!("was not started, because --before {problem}") }))
+    Ok(Some(Failure::new(unit, format!("was not started, because --before {problem}"))))
 }
 
 /// Runs a command with this process's terminal or pipes, and returns its exit code.

@@ -327,14 +327,7 @@ mod tests {
             .into(),
             variables: ["A=1", "B=$A"].map(|flag| Variable::from_flag(flag).unwrap()).into(),
         };
-        let mut definition = Definition {
-            unit: Unit::new(&"shop".parse().unwrap(), &"v2".parse().unwrap()),
-            directory: "/srv".into(),
-            invocation: Invocation { program: Some("app".into()), ..Invocation::default() },
-            variables: Vec::new(),
-            endpoints: Vec::new(),
-            lifecycle: Lifecycle::default(),
-        };
+        let mut definition = Definition::example("/srv".as_ref());
 
         let settings = Settings::from_flags(flags.split_whitespace()).unwrap();
         settings.inherit(recovered, &mut definition).unwrap();

@@ -5,9 +5,10 @@ use std::time::Duration;
 use kenger_types::text;
 use tokio::time::{Instant, sleep};
 
-use super::names;
+use super::definition::Definition;
 use super::release::Release;
 use super::unit::{STATE_INTERVAL, Unit, UnitState};
+use super::{diagnosis, names};
 use crate::machine::systemd;
 use crate::process::terminal::remark;
 use crate::run::short_runs::{RUN_MIN, SHORT_RUNS_MAX};
@@ -17,23 +18,58 @@ use crate::{CommandError, Result};
 const PROBATION: Duration = RUN_MIN;
 /// Enough for the short runs of a worker to count as a crash, with the pauses before its restarts.
 const EXTENDED_PROBATION: Duration = RUN_MIN.saturating_mul(2 * SHORT_RUNS_MAX);
+/// More than an error quotes, because a server's own stack traces may follow the cause.
+const DIAGNOSED_LINES: usize = 200;
 
 pub(super) struct Failure {
     /// The unit whose log has the details.
     pub(super) unit: Unit,
     /// Continues a sentence about the version.
     pub(super) problem: String,
+    /// Set if the program has never become healthy.
+    start: Option<FailedStart>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum FailedStart {
+    Exit,
+    Timeout,
 }
 
 impl Failure {
+    pub(super) fn new(unit: Unit, problem: String) -> Self {
+        Self { unit, problem, start: None }
+    }
+
     /// `since` is the start of the log, in Unix seconds.
-    pub(super) async fn to_error(&self, since: u64) -> CommandError {
+    pub(super) async fn to_error(&self, definition: &Definition, since: u64) -> CommandError {
         let Unit { namespace, version, .. } = &self.unit;
+        let evidence = systemd::log_lines(&self.unit.to_string(), since, DIAGNOSED_LINES).await;
+        let mut hints = diagnosis::file_hints(definition, &evidence);
+        if hints.is_empty() {
+            hints.extend(self.conflict_hint(&evidence).await);
+        }
+
+        let hints: String = hints.iter().flat_map(|hint| ["\n", hint]).collect();
         let log = systemd::log_tail(&self.unit.to_string(), since).await;
         CommandError::RolloutFailed(format!(
-            "{namespace} {version} {}\nThe end of its log (`kenger app logs {namespace}`):{log}",
+            "{namespace} {version} {}{hints}\nThe end of its log (`kenger app logs {namespace}`):{log}",
             self.problem
         ))
+    }
+
+    async fn conflict_hint(&self, log: &str) -> Option<String> {
+        let start = self.start?;
+        let other = running_beside(&self.unit).await.ok()?.into_iter().next()?;
+        // A program may wait for a lock without a word.
+        let is_likely =
+            diagnosis::shows_conflict(log) || (start == FailedStart::Timeout && other.unit().has_file_lock());
+        is_likely.then(|| {
+            format!(
+                "If it cannot run beside {}, which may lock its data or a port, add --stop-first.",
+                other.version
+            )
+        })
     }
 }
 
@@ -80,7 +116,7 @@ pub(super) async fn await_version(
         sleep(STATE_INTERVAL).await;
         let unit = release.unit();
         failure = if lifecycle.stop_first && !matches!(unit.state().await?, UnitState::Ready) {
-            Some(Failure { unit, problem: "exited just after it passed its health check".to_owned() })
+            Some(Failure::new(unit, "exited just after it passed its health check".to_owned()))
         } else {
             crashed_worker(release).await?
         };
@@ -92,7 +128,7 @@ pub(super) async fn crashed_worker(release: &Release) -> Result<Option<Failure>>
     for name in release.lifecycle.workers.keys() {
         let unit = release.unit().worker(name);
         if unit.has_crashed().await? {
-            return Ok(Some(Failure { unit, problem: format!("failed, because its worker {name} crashed") }));
+            return Ok(Some(Failure::new(unit, format!("failed, because its worker {name} crashed"))));
         }
     }
     Ok(None)
@@ -101,18 +137,14 @@ pub(super) async fn crashed_worker(release: &Release) -> Result<Option<Failure>>
 /// Waits until the program has passed its health check and is registered.
 pub(super) async fn await_program(unit: &Unit, release: &Release) -> Result<Option<Failure>> {
     let Release { user, directory, namespace, lifecycle, .. } = release;
-    let Some(problem) = start_problem(unit, lifecycle.start_timeout()).await? else { return Ok(None) };
+    let Some((start, problem)) = start_problem(unit, lifecycle.start_timeout()).await? else {
+        return Ok(None);
+    };
 
     let sandbox =
         if *user == names::user(namespace) { ", and saw nothing else of /home and /root" } else { "" };
-    let mut problem = format!("{problem}\nIt ran as {user} in {}{sandbox}.", directory.display());
-    if let Some(other) = running_beside(unit).await?.first() {
-        problem += &format!(
-            "\nIf it cannot run beside {}, which may lock its data or a port, add --stop-first.",
-            other.version
-        );
-    }
-    Ok(Some(Failure { unit: unit.clone(), problem }))
+    let problem = format!("{problem}\nIt ran as {user} in {}{sandbox}.", directory.display());
+    Ok(Some(Failure { unit: unit.clone(), problem, start: Some(start) }))
 }
 
 /// Returns the application's other running versions.
@@ -126,20 +158,23 @@ pub(super) async fn running_beside(unit: &Unit) -> Result<Vec<Release>> {
     Ok(running)
 }
 
-async fn start_problem(unit: &Unit, timeout: Duration) -> Result<Option<String>> {
+async fn start_problem(unit: &Unit, timeout: Duration) -> Result<Option<(FailedStart, String)>> {
     let deadline = Instant::now() + timeout;
     let mut shown = String::new();
     loop {
         match unit.state().await? {
             UnitState::Ready => return Ok(None),
-            UnitState::Stopped => return Ok(Some("exited before it passed its health check".to_owned())),
+            UnitState::Stopped => {
+                return Ok(Some((FailedStart::Exit, "exited before it passed its health check".to_owned())));
+            }
             UnitState::Starting(problem) if Instant::now() >= deadline => {
                 let timeout = text::age(timeout.as_secs());
                 let problem = if problem.is_empty() { "it has not registered" } else { &problem };
-                return Ok(Some(format!(
+                let problem = format!(
                     "was not healthy within {timeout}: {problem}\nIt must listen on $PORT. If it was still starting, raise --start-timeout, or move \
                      a migration into --before COMMAND. A program without a port is a --worker."
-                )));
+                );
+                return Ok(Some((FailedStart::Timeout, problem)));
             }
             UnitState::Starting(problem) if problem != shown && !problem.is_empty() => {
                 remark(&format!("  waiting: {problem}"));

@@ -7,6 +7,8 @@ use std::{fmt, fs};
 
 use kenger_types::{NamespaceName, ServiceVersion};
 use nix::libc::ENOTCONN;
+use procfs::LockKind;
+use procfs::process::Process;
 use tokio::time::{sleep, timeout};
 
 use super::names;
@@ -118,6 +120,16 @@ impl Unit {
     pub(super) async fn has_crashed(&self) -> Result<bool> {
         let [state, result] = systemd::properties(&self.to_string(), ["SubState", "Result"]).await?;
         Ok(state == "auto-restart" && result != "success")
+    }
+
+    /// Returns true if the program has an exclusive lock on a file.
+    pub(super) fn has_file_lock(&self) -> bool {
+        let name = self.to_string();
+        let locks = procfs::locks().unwrap_or_default();
+        let owners =
+            locks.iter().filter(|lock| matches!(lock.kind, LockKind::Write)).filter_map(|lock| lock.pid);
+        let mut groups = owners.flat_map(|pid| Process::new(pid)?.cgroups()).flatten();
+        groups.any(|group| Path::new(&group.pathname).ends_with(&name))
     }
 
     /// As [`Self::is_running`], but first lets a unit finish that is stopping. One open stream must not delay a rollback for minutes.

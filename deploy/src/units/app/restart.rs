@@ -84,7 +84,7 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
         cleanup::await_stop(&spare, &release).await?;
     }
     if let Some(failure) = failure {
-        return Err(failure.to_error(since).await);
+        return Err(failure.to_error(&definition, since).await);
     }
     registry.await_gateways().await?;
     say(&format!("{namespace} {version} is running"));
@@ -129,7 +129,7 @@ async fn start_spare(definition: &Definition, release: &Release) -> Result<()> {
     }
 
     let Some(failure) = startup::await_program(&spare, release).await? else { return Ok(()) };
-    let error = failure.to_error(since).await;
+    let error = failure.to_error(definition, since).await;
     spare.stop().await?;
     say("the first instance keeps running");
     Err(error)
