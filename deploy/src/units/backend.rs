@@ -137,6 +137,7 @@ impl Backend for Units<'_> {
             return Ok(());
         }
 
+        self.definition.report_links();
         self.definition.warnings().iter().for_each(|warning| warn(warning));
         say(&format!("starting {} {} as {unit}", unit.namespace, unit.version));
         self.definition.install().await?;

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::environment::Variable;
 use super::lifecycle::Lifecycle;
+use super::links::Link;
 use super::names;
 use super::unit::Unit;
 use crate::{CommandError, Result};
@@ -52,6 +53,8 @@ pub(super) struct Invocation {
     /// The directories of earlier versions, for `kenger files`.
     #[serde(default)]
     pub(super) assets_from: Vec<PathBuf>,
+    /// The links that stand for the version's directory. `None` if a release before 0.11 has written the record.
+    pub(super) links: Option<Vec<Link>>,
 }
 
 impl Definition {

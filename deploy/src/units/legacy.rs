@@ -37,13 +37,13 @@ pub(super) fn read(release: &Release) -> Result<(Invocation, Vec<Variable>)> {
     let invocation = Invocation {
         program: Some(command.next().ok_or_else(edited)?.into()),
         arguments: command.collect(),
-        assets_from: Vec::new(),
         search_path: settings("Environment=")
             .find_map(|line| value(&words(line), "PATH="))
             .unwrap_or_default(),
         // Only the default user has this setting.
         user: settings("TemporaryFileSystem=").next().is_none().then(|| release.user.clone()),
         health_path: health_path.map(|path| path.to_string_lossy().parse()).transpose()?,
+        ..Invocation::default()
     };
     Ok((invocation, variables(&unit, &text)?))
 }

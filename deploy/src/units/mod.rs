@@ -22,8 +22,10 @@ mod history;
 mod installed;
 mod legacy;
 mod lifecycle;
+mod links;
 mod names;
 mod one_off;
+mod pinning;
 pub mod recovery;
 mod release;
 pub mod repair;
@@ -135,6 +137,8 @@ impl DeployCommand {
         let registry = Registry::new(&self.namespace)?;
         let lock = match &self.version {
             Some(version) if !self.rollback => {
+                // A link may be switched while the command waits. An error is reported with the other settings.
+                let _ = self.settings.location();
                 let joins = |active: &Rollout| [&active.from, &active.to].contains(&version);
                 turn::take(&registry, self.rollout.wait, joins).await?
             }
@@ -234,6 +238,7 @@ async fn prepare(
 ) -> Result<(Definition, Release, Options)> {
     let withdrawn = cleanup::withdraw_pending(registry).await?;
     let history = History::update(registry, History::begin_change).await?;
+    repair::pin_links(registry, Some(&command.settings.location()?.directory)).await?;
     let unit = Unit::new(&command.namespace, version);
     let is_running = unit.is_running_after_drain().await?;
     let previous =

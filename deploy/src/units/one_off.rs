@@ -28,7 +28,7 @@ pub(super) async fn run_before(
     definition: &Definition,
     interrupt: &CancellationToken,
 ) -> Result<Option<Failure>> {
-    let Some(script) = &definition.lifecycle.before else { return Ok(None) };
+    let Some(script) = &definition.pinned().lifecycle.before else { return Ok(None) };
     let unit = definition.unit.before();
     let since = unix_seconds();
     say(&format!("running {script}"));

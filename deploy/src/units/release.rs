@@ -138,7 +138,8 @@ pub(super) struct Snapshot {
 impl Snapshot {
     fn existing_files(unit: &Unit) -> Vec<(PathBuf, Access)> {
         let units = unit.files().into_iter();
-        let private = [unit.environment_file(), path(&unit.stem)].map(|path| (path, Access::Owner));
+        let private = [unit.environment_file(), unit.pinned_environment_file(), path(&unit.stem)]
+            .map(|path| (path, Access::Owner));
         units.map(|path| (path, Access::Everyone)).chain(private).filter(|(path, _)| path.is_file()).collect()
     }
 

@@ -1,18 +1,26 @@
-//! Moves the values that releases 0.4 and 0.5 have written into units, which every user can read, to the versions' private files.
-//! The rest of a unit stays as it is, and the registry is not needed.
+//! Corrects the units that earlier releases have written.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use super::definition::Definition;
 use super::legacy::{self, exposed_variables};
 use super::release::Release;
 use super::unit::files_in;
-use super::{environment, lock, names, template};
+use super::{environment, installed, lock, names, template};
 use crate::Result;
+use crate::driver::registry::Registry;
 use crate::machine::layout::{Access, Layout, failed};
 use crate::machine::systemd;
 use crate::process::terminal::warn;
 
+/// Bounds the comparison of a directory with those beside it.
+const ENTRIES_MAX: usize = 256;
+
+/// Moves the values that releases 0.4 and 0.5 have written into units, which every user can read, to the versions' private files.
+/// The rest of a unit stays as it is, and the registry is not needed.
+///
 /// Repairs all versions of all applications. A failure is only a warning, because the next command tries again.
 pub async fn repair_units() {
     for path in files_in(systemd::UNIT_DIRECTORY, names::PREFIX) {
@@ -50,4 +58,61 @@ async fn repair_version(path: &Path) -> Result<()> {
         unit.namespace
     ));
     systemd::systemctl(&["daemon-reload"]).await
+}
+
+/// Pins the [links](super::links) in the units of releases before 0.11, and restarts nothing. Needs the application's lock.
+///
+/// They have not recorded their links. One counts if it leads to the version that is being `deployed`, or to the current one.
+pub(super) async fn pin_links(registry: &Registry, deployed: Option<&Path>) -> Result<()> {
+    let Some(current) = installed::find_current(registry).await? else { return Ok(()) };
+    let directories = deployed.into_iter().chain([&*current.directory]);
+
+    for mut release in Release::all(&registry.namespace)? {
+        // A unit that cannot be read must not prevent its replacement.
+        let Ok(mut definition) = installed::definition(&release, registry) else { continue };
+        // `app set` passes an unrecognized link on to the next version, whose restart then corrects it.
+        let is_current = release.version == current.version;
+        let is_recorded = definition.invocation.links.is_some();
+        if is_recorded && !(is_current && deployed.is_none() && definition.links().is_empty()) {
+            continue;
+        }
+
+        for directory in directories.clone() {
+            let found = definition.links_to(directory);
+            definition.adopt_links(
+                found.iter().filter_map(|link| link.moved(directory, &release.directory)).collect(),
+            );
+        }
+        if definition.names_a_link() {
+            definition.report_links();
+            definition.install().await?;
+            release.invocation = Some(definition.invocation);
+            release.save()?;
+        } else if is_current && !is_recorded {
+            warn_of_links_to_siblings(&definition);
+        }
+    }
+    Ok(())
+}
+
+/// The link may lead to a rejected version, of which no record is left. It may also lead to a similar application, so it stays.
+fn warn_of_links_to_siblings(definition: &Definition) {
+    let Definition { directory, unit, .. } = definition;
+    let entries = |path: &Path| fs::read_dir(path).into_iter().flatten().flatten().take(ENTRIES_MAX);
+    let names: Vec<_> = entries(directory).map(|entry| entry.file_name()).collect();
+    let is_similar =
+        |other: &Path| 2 * names.iter().filter(|name| other.join(name).exists()).count() > names.len();
+
+    let siblings = directory.parent().into_iter().flat_map(entries).map(|entry| entry.path());
+    let links = siblings.filter(|path| is_similar(path)).flat_map(|path| definition.links_to(&path));
+    for (path, target) in BTreeSet::from_iter(links.map(|link| (link.path, link.target))) {
+        warn(&format!(
+            "{} names the link {path}, and so uses the files in {}; if it should use its own, point the link to {}, and run \
+             `kenger app restart {}`",
+            unit.version,
+            target.display(),
+            directory.display(),
+            unit.namespace
+        ));
+    }
 }

@@ -8,8 +8,26 @@ use std::{env, fs};
 
 use nix::unistd::User;
 
+use super::links::Link;
 use crate::machine::systemd::HIDDEN_DIRECTORIES;
 use crate::{CommandError, Result};
+
+/// The directory of a new version, and the link by which the operator has named it.
+pub(super) struct Location {
+    pub(super) directory: PathBuf,
+    pub(super) link: Option<Link>,
+}
+
+pub(super) fn location(given: Option<&Path>) -> Result<Location> {
+    let directory = directory(given)?;
+    // Only the shell's `PWD` has the link after `cd current`.
+    let bases = [env::var_os("PWD").map(PathBuf::from), env::current_dir().ok(), Some("/".into())];
+    let typed = bases.iter().flatten().map(|base| base.join(given.unwrap_or(Path::new("."))));
+    let link = typed
+        .filter(|path| path.is_absolute())
+        .find_map(|path| Link::in_path(&PathBuf::from_iter(&path), &directory));
+    Ok(Location { directory, link })
+}
 
 /// Returns the directory without symbolic links, so that switching one to the next release does not affect this version.
 pub(super) fn directory(given: Option<&Path>) -> Result<PathBuf> {

@@ -12,8 +12,8 @@ use super::DeployCommand;
 use super::backend::Units;
 use super::cleanup::{stop_losers, warn_of_overwritten_files, withdraw_before_rollback};
 use super::history::{History, Plan};
-use super::installed;
 use super::release::Release;
+use super::{installed, repair};
 use crate::driver::registry::Registry;
 use crate::driver::{Deployment, Options};
 use crate::machine::inventory;
@@ -56,6 +56,7 @@ pub(super) async fn begin<'a>(
         },
     };
 
+    repair::pin_links(registry, Some(&find(registry, &version)?.directory)).await?;
     let mut release = find(registry, &version)?;
     if !release.directory.is_dir() {
         return Err(CommandError::Conflict(format!(

@@ -1,8 +1,10 @@
 //! Combines the command line with the previous or the recovered version into the definition of a new one.
 
+use std::collections::BTreeSet;
 use std::env;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use clap::{Args, FromArgMatches};
 use kenger_types::HealthPath;
@@ -12,8 +14,10 @@ use super::cleanup::RELEASES_KEPT;
 use super::definition::{Definition, Invocation, PORT_FLAGS};
 use super::environment::{self, Variable};
 use super::lifecycle::{CommandFlags, Lifecycle, LifecycleFlags};
+use super::links::{self, Link};
 use super::recovery::{RecoveredVersion, Recovery};
 use super::release::Release;
+use super::resolve::Location;
 use super::unit::Unit;
 use super::{expansion, installed, names, resolve};
 use crate::driver::registry::Registry;
@@ -48,6 +52,8 @@ pub(super) struct Settings {
     /// settings of the current version are reused. A first version may have only workers
     #[arg(value_name = "PROGRAM", last = true)]
     pub(super) program: Vec<OsString>,
+    #[arg(skip)]
+    pub(super) location: OnceLock<Location>,
 }
 
 #[derive(Args, Default)]
@@ -70,26 +76,39 @@ impl VariableFlags {
 }
 
 impl Settings {
+    /// Resolves `--dir` at the first call.
+    pub(super) fn location(&self) -> Result<&Location> {
+        if let Some(location) = self.location.get() {
+            return Ok(location);
+        }
+        let location = resolve::location(self.dir.as_deref())?;
+        Ok(self.location.get_or_init(|| location))
+    }
+
     pub(super) async fn resolve(
         &self,
         unit: Unit,
         previous: Option<&Release>,
         registry: &Registry,
     ) -> Result<Definition> {
-        let directory = resolve::directory(self.dir.as_deref())?;
+        let location = self.location()?;
+        let directory = resolve::directory(Some(&location.directory))?;
+        let mut links = Vec::from_iter(location.link.clone());
+        links.extend(previous.into_iter().flat_map(|previous| inherited_links(previous, &directory)));
+
         let mut definition = match (self.program.split_first(), previous) {
             (None, Some(previous)) => reuse(installed::definition(previous, registry)?, unit, directory)?,
             (words, _) => Definition {
                 unit,
                 invocation: Invocation {
                     program: words
-                        .map(|(program, _)| resolve::find_program(program, &directory))
+                        .map(|(program, _)| links::pin_path(&links, program.as_ref()))
+                        .map(|program| resolve::find_program(program.as_os_str(), &directory))
                         .transpose()?,
                     arguments: words.map(|(_, arguments)| arguments.to_vec()).unwrap_or_default(),
                     search_path: env::var_os("PATH").unwrap_or_else(|| "/usr/local/bin:/usr/bin:/bin".into()),
-                    user: None,
-                    assets_from: Vec::new(),
                     health_path: registry.default_health_path().await?.filter(|_| words.is_some()),
+                    ..Invocation::default()
                 },
                 directory,
                 variables: Vec::new(),
@@ -103,13 +122,16 @@ impl Settings {
         if !self.program.is_empty() || (previous.is_none() && self.commands.adds_worker()) {
             self.inherit_after_restore(&mut definition)?;
         }
+        definition.adopt_links(links);
         self.apply(&mut definition)?;
+        definition.adopt_links(definition.links_to(&definition.directory));
         definition.check()?;
         definition.invocation.assets_from = self.earlier_directories(&definition)?;
 
         // A unit that cannot be read must not prevent its replacement.
         if let Some(previous) = previous.and_then(|previous| installed::definition(previous, registry).ok()) {
             self.warn_of_differences(&previous, &definition);
+            warn_of_links_to(&previous, &definition);
         }
         if self.program.is_empty() {
             warn_of_earlier_directories(&definition)?;
@@ -182,7 +204,7 @@ impl Settings {
     fn read_variables(&self, definition: &Definition) -> Result<Vec<Variable>> {
         let mut given = Vec::new();
         for file in &self.variables.env_file {
-            given.extend(environment::read(file)?);
+            given.extend(environment::read(&links::pin_path(definition.links(), file))?);
         }
         for flag in &self.env {
             given.push(Variable { may_expand: flag.contains('='), ..Variable::from_flag(flag)? });
@@ -244,6 +266,26 @@ impl Settings {
     }
 }
 
+fn inherited_links(previous: &Release, directory: &Path) -> Vec<Link> {
+    let links = previous.invocation.iter().filter_map(|invocation| invocation.links.as_ref()).flatten();
+    links.filter_map(|link| link.moved(&previous.directory, directory)).collect()
+}
+
+/// Such a link was never seen to stand for the deployed directory, so it may be meant to lead to the old one.
+fn warn_of_links_to(old: &Definition, new: &Definition) {
+    let links =
+        new.links_to(&old.directory).into_iter().filter(|link| !new.directory.starts_with(&link.target));
+    for path in BTreeSet::from_iter(links.map(|link| link.path)) {
+        if new.links().iter().all(|own| own.path != path) {
+            warn(&format!(
+                "the settings name the link {path}, which leads to the files of {}; if it should lead to those of {}, \
+                 switch it before you deploy",
+                old.unit.version, new.unit.version
+            ));
+        }
+    }
+}
+
 /// Reused settings keep naming a directory that will be deleted.
 fn warn_of_earlier_directories(new: &Definition) -> Result<()> {
     let remedy = if new.is_file_server() { "; --immutable serves earlier assets automatically" } else { "" };
@@ -297,7 +339,7 @@ fn reuse(previous: Definition, unit: Unit, directory: PathBuf) -> Result<Definit
         env::join_paths(env::split_paths(&previous.invocation.search_path).map(|entry| moved(&entry)));
     let search_path = search_path.unwrap_or(previous.invocation.search_path);
 
-    let invocation = Invocation { program, search_path, ..previous.invocation };
+    let invocation = Invocation { program, search_path, links: None, ..previous.invocation };
     let definition = Definition { unit, directory, invocation, ..previous };
     say(&format!(
         "reusing the command and variables of {} in {}: {}",

@@ -32,9 +32,9 @@ impl Definition {
     pub(super) async fn install(&self) -> Result<()> {
         systemd::install_defaults()?;
         self.unit.ports().claim(self.has_port().into())?;
-        environment::install(&self.unit.environment_file(), &self.variables)?;
+        self.install_variables()?;
 
-        for (name, command) in &self.lifecycle.workers {
+        for (name, command) in &self.pinned().lifecycle.workers {
             self.write(
                 &self.unit.worker(name),
                 &format!("PartOf={}\n", self.unit),
@@ -44,6 +44,14 @@ impl Definition {
         let main = if self.has_port() { self.server()? + RESTART } else { WORKERS_ONLY.to_owned() };
         self.write(&self.unit, "", &(main + &self.supervision()))?;
         systemd::systemctl(&["daemon-reload"]).await
+    }
+
+    fn install_variables(&self) -> Result<()> {
+        environment::install(&self.unit.environment_file(), &self.variables)?;
+
+        let path = self.unit.pinned_environment_file();
+        let pinned = self.pinned_variables();
+        if pinned.is_empty() && !path.exists() { Ok(()) } else { environment::install(&path, &pinned) }
     }
 
     pub(super) async fn install_spare(&self) -> Result<()> {
@@ -121,7 +129,7 @@ SyslogIdentifier={namespace}
             address = Layout::System.address().display(),
             drain = self.lifecycle.drain_timeout().as_secs(),
             hang = self.lifecycle.hang_timeout().as_secs(),
-            command = self.command_line(self.words()),
+            command = self.command_line(self.pinned().words()),
             start = self.lifecycle.start_timeout().max(UNIT_START_TIMEOUT_MIN).as_secs(),
         ))
     }
@@ -174,7 +182,11 @@ ExecStopPost=+/bin/sh -c '{SYSTEMCTL} --quiet is-enabled %n || {SYSTEMCTL} --no-
     /// Returns the settings that all processes of the version share.
     pub(super) fn sandbox(&self) -> String {
         let mut path = OsString::from("PATH=");
-        path.push(&self.invocation.search_path);
+        path.push(&self.pinned().invocation.search_path);
+        let pinned = match self.pinned_variables().is_empty() {
+            true => String::new(),
+            false => format!("EnvironmentFile={}\n", self.unit.pinned_environment_file().display()),
+        };
 
         format!(
             "\
@@ -192,7 +204,7 @@ Environment=PYTHONUNBUFFERED=1
 Environment={endpoints}
 Environment={path}
 EnvironmentFile={variables}
-CapabilityBoundingSet=
+{pinned}CapabilityBoundingSet=
 NoNewPrivileges=yes
 ProtectSystem=full
 ProtectControlGroups=yes

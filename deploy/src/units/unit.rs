@@ -107,6 +107,11 @@ impl Unit {
         Layout::System.app_file(&format!("{}.env", self.stem))
     }
 
+    /// Overrides the variables whose values name a [link](super::links). No name of a unit has a `+`.
+    pub(super) fn pinned_environment_file(&self) -> PathBuf {
+        Layout::System.app_file(&format!("{}+pinned.env", self.stem))
+    }
+
     pub(super) async fn state(&self) -> Result<UnitState> {
         let names = ["ActiveState", "Job", "StatusErrno", "StatusText"];
         systemd::properties(&self.to_string(), names).await.map(UnitState::of)

@@ -15,7 +15,7 @@ use crate::units::history::History;
 use crate::units::lifecycle::LifecycleFlags;
 use crate::units::release::Release;
 use crate::units::unit::{STATE_INTERVAL, UnitState};
-use crate::units::{account, cleanup, installed, lock, startup};
+use crate::units::{account, cleanup, installed, lock, repair, startup};
 use crate::{CommandError, Result, driver};
 
 #[derive(Args)]
@@ -32,6 +32,7 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     let lock = lock(namespace)?;
     cleanup::withdraw_pending(&registry).await?;
     History::update(&registry, History::begin_change).await?;
+    repair::pin_links(&registry, None).await?;
     let mut release = installed::current(&registry).await?;
     command.lifecycle.apply(&mut release.lifecycle);
     let definition = installed::definition(&release, &registry)?;
