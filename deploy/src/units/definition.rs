@@ -12,6 +12,7 @@ use kenger_types::text::shell_word;
 use nix::unistd::User;
 use serde::{Deserialize, Serialize};
 
+use super::env_files::EnvFiles;
 use super::environment::Variable;
 use super::lifecycle::Lifecycle;
 use super::links::Link;
@@ -55,6 +56,8 @@ pub(super) struct Invocation {
     pub(super) assets_from: Vec<PathBuf>,
     /// The links that stand for the version's directory. `None` if a release before 0.11 has written the record.
     pub(super) links: Option<Vec<Link>>,
+    #[serde(default)]
+    pub(super) env_files: EnvFiles,
 }
 
 impl Definition {
@@ -98,6 +101,10 @@ impl Definition {
             )
         }));
         warnings
+    }
+
+    pub(super) fn env_file_warnings(&self) -> Vec<String> {
+        self.invocation.env_files.warnings(&self.unit.namespace, &self.variables)
     }
 
     /// Explains a failure that a runtime of nvm, pyenv or uv may have caused.

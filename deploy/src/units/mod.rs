@@ -15,6 +15,7 @@ mod backend;
 mod cleanup;
 mod definition;
 mod diagnosis;
+mod env_files;
 mod environment;
 mod expansion;
 mod files;

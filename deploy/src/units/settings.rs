@@ -136,6 +136,7 @@ impl Settings {
         if self.program.is_empty() {
             warn_of_earlier_directories(&definition)?;
         }
+        definition.env_file_warnings().iter().for_each(|warning| warn(warning));
         Ok(definition)
     }
 
@@ -200,14 +201,26 @@ impl Settings {
         Ok(directories)
     }
 
-    /// Returns the inherited variables, followed by the given ones.
-    fn read_variables(&self, definition: &Definition) -> Result<Vec<Variable>> {
+    /// Returns the inherited variables, followed by the given ones. Records which file each has come from.
+    fn read_variables(&self, definition: &mut Definition) -> Result<Vec<Variable>> {
         let mut given = Vec::new();
         for file in &self.variables.env_file {
-            given.extend(environment::read(&links::pin_path(definition.links(), file))?);
+            // The link of `--dir` may have been switched while the command waited.
+            let link = self.location.get().map(|location| location.link.as_slice());
+            let file = links::pin_path(link.unwrap_or_default(), file);
+            let variables = environment::read(&file)?;
+            definition.invocation.env_files.record(
+                &file,
+                &definition.directory,
+                &variables,
+                self.variables.expand_env,
+            );
+            given.extend(variables);
         }
         for flag in &self.env {
-            given.push(Variable { may_expand: flag.contains('='), ..Variable::from_flag(flag)? });
+            let variable = Variable::from_flag(flag)?;
+            definition.invocation.env_files.disown(&variable.name);
+            given.push(Variable { may_expand: flag.contains('='), ..variable });
         }
         if given.is_empty() && self.variables.expand_env {
             return Err(CommandError::Usage("--expand-env needs variables; add --env-file".to_owned()));
@@ -239,6 +252,7 @@ impl Settings {
     fn apply(&self, definition: &mut Definition) -> Result<()> {
         let mut variables = self.read_variables(definition)?;
         for name in &self.variables.unset {
+            definition.invocation.env_files.disown(name);
             if variables.extract_if(.., |variable| variable.name == *name).count() == 0 {
                 warn(&format!("--unset: there is no variable {name:?}"));
             }
@@ -339,7 +353,8 @@ fn reuse(previous: Definition, unit: Unit, directory: PathBuf) -> Result<Definit
         env::join_paths(env::split_paths(&previous.invocation.search_path).map(|entry| moved(&entry)));
     let search_path = search_path.unwrap_or(previous.invocation.search_path);
 
-    let invocation = Invocation { program, search_path, links: None, ..previous.invocation };
+    let mut invocation = Invocation { program, search_path, links: None, ..previous.invocation };
+    invocation.env_files.relocate(moved);
     let definition = Definition { unit, directory, invocation, ..previous };
     say(&format!(
         "reusing the command and variables of {} in {}: {}",
@@ -376,6 +391,72 @@ mod tests {
         settings.apply(&mut definition).unwrap();
         let recorded = definition.record().settings.into_iter().filter(|(name, _)| name != "-- PROGRAM");
         Vec::from_iter(recorded.map(|(name, value)| format!("{name}: {value}"))).join(", ")
+    }
+
+    /// Deploys with the flags of each step, after writing its text to the file `@/a`. Returns the warnings of the last one.
+    fn env_file_warnings(steps: &[(Option<&str>, &str)]) -> String {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().to_str().unwrap();
+        let file = directory.path().join("a");
+        std::fs::write(directory.path().join("b"), "KEY=b").unwrap();
+
+        let mut definition = Definition::example("/srv".as_ref());
+        for (text, flags) in steps {
+            text.map_or_else(|| std::fs::remove_file(&file), |text| std::fs::write(&file, text)).unwrap();
+            let flags = flags.split_whitespace().map(|flag| flag.replace('@', root));
+            Settings::from_flags(flags).unwrap().apply(&mut definition).unwrap();
+        }
+        definition.env_file_warnings().join("\n").replace(root, "@")
+    }
+
+    #[test]
+    fn a_change_of_an_env_file_that_has_no_effect_gets_a_warning() {
+        for (first_flags, text, flags, expected) in [
+            (
+                "",
+                "KEY=secret2\nDEBUG=1\nNEW=1",
+                "",
+                "@/a has new values for KEY, NEW, which are not used; add `--env-file @/a`",
+            ),
+            ("--expand-env", "KEY=secret2\nDEBUG=1", "", "`--env-file @/a --expand-env`"),
+            ("--env-file @/b", "KEY=secret\nDEBUG=0", "", "`--env-file @/a --env-file @/b`"),
+            (
+                "",
+                "KEY=secret",
+                "--env-file @/./a",
+                "@/a no longer has DEBUG, which shop still gets; add `--unset DEBUG`",
+            ),
+            ("-e KEY=secret2", "KEY=secret\nDEBUG=0", "", "That also resets KEY,"),
+            ("--unset DEBUG", "KEY=secret2\nDEBUG=1", "", "That also resets DEBUG,"),
+            ("", "", "", "`--unset DEBUG --unset KEY`"),
+            ("", "KEY='secret", "", "@/a, line 1"),
+        ] {
+            let first = format!("--env-file @/a {first_flags}");
+            let warnings = env_file_warnings(&[(Some("KEY=secret\nDEBUG=1"), &first), (Some(text), flags)]);
+            assert!(warnings.contains(expected) && !warnings.contains("secret"), "{warnings}");
+            assert_eq!(warnings.lines().count(), 1, "{warnings}");
+        }
+    }
+
+    #[test]
+    fn an_intended_difference_from_an_env_file_gets_no_warning() {
+        let original = Some("KEY=${PATH}");
+        for (first_flags, text, flags) in [
+            ("", Some("# note\nexport KEY=\"${PATH}\"\r\n"), ""),
+            ("", None, ""),
+            ("--expand-env", original, ""),
+            ("-e KEY=2", original, ""),
+            ("--unset KEY", original, ""),
+            ("-e OTHER=1", Some("KEY=2"), "--env-file @/a"),
+            ("", Some("KEY=2"), "-e KEY=2"),
+            ("--env-file @/b", Some("KEY=2"), ""),
+            ("", Some(""), "--env-file @/a --env-file @/b"),
+            ("", Some(""), "--env-file @/a --unset KEY"),
+            ("-e KEY=2", Some(""), "--env-file @/a"),
+        ] {
+            let first = format!("--env-file @/a {first_flags}");
+            assert_eq!(env_file_warnings(&[(original, &first), (text, flags)]), "", "{first}, then {flags}");
+        }
     }
 
     #[test]

@@ -43,6 +43,7 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     if let Some(changes) = release.files.changes() {
         warn(&format!("the files of {version} have changed since its deployment: {changes}"));
     }
+    definition.env_file_warnings().iter().for_each(|warning| warn(warning));
     account::prepare(&registry).await?;
 
     let _deferred = StopSignals::listen()?;
