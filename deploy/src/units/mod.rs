@@ -3,9 +3,10 @@
 //! This command supervises nothing. The leader decides the rollout, `kenger run` stops a version that has lost, and the unit enables
 //! itself once it serves and disables itself once it has lost. Wherever the outcome depends on this process, stop signals wait.
 //!
-//! Modules use each other in one direction: [`files`], [`lifecycle`], [`names`], [`resolve`] ← [`environment`], [`unit`](mod@unit) ←
-//! [`definition`], [`expansion`], [`recovery`] ← [`account`], [`release`] ← [`attempt`], [`history`], [`template`] ← [`legacy`] ←
-//! [`cleanup`], [`installed`], [`startup`] ← [`turn`] ← [`one_off`], [`repair`], [`settings`] ← [`backend`] ← [`rollback`] ← [`app`].
+//! Modules use each other in one direction: [`files`], [`lifecycle`], [`links`], [`names`] ← [`environment`], [`resolve`],
+//! [`unit`](mod@unit) ← [`env_files`], [`expansion`], [`recovery`] ← [`definition`] ← [`account`], [`diagnosis`], [`pinning`],
+//! [`release`] ← [`attempt`], [`history`], [`interpreters`], [`template`] ← [`legacy`] ← [`cleanup`], [`installed`], [`startup`] ←
+//! [`turn`] ← [`one_off`], [`repair`], [`settings`] ← [`backend`] ← [`rollback`] ← [`app`].
 //! The [`driver`] has the sequence of a deployment, and [`backend`] is its back end.
 
 mod account;
@@ -21,6 +22,7 @@ mod expansion;
 mod files;
 mod history;
 mod installed;
+mod interpreters;
 mod legacy;
 mod lifecycle;
 mod links;

@@ -1,0 +1,193 @@
+//! Finds the scripts of a version that would run with another version's libraries, as in a copied virtual environment.
+
+use std::collections::BTreeSet;
+use std::env;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use super::definition::Definition;
+use super::links::{self, Link, Syntax};
+
+/// How much of a script is read.
+const HEAD_BYTES: u64 = 8 << 10;
+
+/// Checks the scripts that the command, the workers and `--before` name, and those that their shell scripts name.
+pub(super) fn warnings(definition: &Definition) -> Vec<String> {
+    let definition = &definition.pinned();
+    let lifecycle = &definition.lifecycle;
+    let mut scripts = BTreeSet::from_iter(definition.invocation.program.clone());
+    for command in lifecycle.workers.values().chain(&lifecycle.before).chain([&definition.command()]) {
+        scripts.extend(named_files(command, definition));
+    }
+
+    let mut warnings = Vec::new();
+    for wrapper in scripts.clone() {
+        let Some(commands) = shell_commands(&wrapper) else { continue };
+        scripts.extend(named_files(&commands, definition));
+        let known =
+            definition.links().iter().filter(|link| link.pin(&commands, Syntax::Shell).text != commands);
+        let named = known.cloned().chain(Link::in_text(&commands, &definition.directory)).next();
+        warnings.extend(named.map(|Link { path, .. }| {
+            let wrapper = wrapper.display();
+            format!("{wrapper} names the link {path}, so it may run another version's files; use relative paths in it")
+        }));
+    }
+    warnings.extend(scripts.iter().filter_map(|script| check(script, definition)));
+    warnings
+}
+
+fn named_files(command: &str, definition: &Definition) -> Vec<PathBuf> {
+    let own_path = definition.variables.iter().find(|variable| variable.name == "PATH");
+    let search_path = own_path.map_or(&*definition.invocation.search_path, |path| path.value.as_ref());
+
+    let mut files = Vec::new();
+    let mut is_argument_of_python = false;
+    for word in links::words(command).filter(|word| !word.starts_with('-')) {
+        // `python SCRIPT` and `python -m MODULE` read no `#!` line.
+        if !std::mem::replace(&mut is_argument_of_python, is_python(word.as_ref())) {
+            let entries =
+                env::split_paths(search_path).filter(|_| !word.contains('/')).chain([PathBuf::new()]);
+            let found =
+                entries.map(|entry| definition.directory.join(entry).join(word)).find(|path| path.is_file());
+            files.extend(found.map(|path| PathBuf::from_iter(&path)));
+        }
+    }
+    files
+}
+
+/// Returns a shell script without its comments.
+fn shell_commands(path: &Path) -> Option<String> {
+    let text = head(path)?;
+    let first = text.lines().next()?;
+    let is_shell = path.extension().is_some_and(|extension| extension == "sh")
+        || (first.starts_with("#!") && first.split_whitespace().any(|word| word.ends_with("sh")));
+    is_shell
+        .then(|| Vec::from_iter(text.lines().filter(|line| !line.trim_start().starts_with('#'))).join("\n"))
+}
+
+fn check(script: &Path, definition: &Definition) -> Option<String> {
+    let interpreter = interpreter(script)?;
+    let named = interpreter.ancestors().nth(2)?;
+
+    // The script is either a part of the version's environment, or lies beside it, like `manage.py`.
+    let beside = definition.directory.join(named.file_name()?);
+    let own = [script.ancestors().nth(2)?, &beside].into_iter().find(|path| is_environment(path))?;
+    let is_foreign =
+        (is_environment(named) || !named.exists()) && named.canonicalize().ok() != own.canonicalize().ok();
+    let is_switched = Link::in_path(named, &definition.directory).is_some();
+
+    let remedy = match script.starts_with(own) {
+        true => format!("Delete {} and create it again at that path, instead of copying it", own.display()),
+        false => "Correct its #! line".to_owned(),
+    };
+    (script.starts_with(&definition.directory) && (is_foreign || is_switched)).then(|| {
+        format!(
+            "{} runs {}, so it may get other libraries than those of {}. {remedy}; or start the program with {}, as in \
+             `python -m gunicorn`",
+            script.display(),
+            interpreter.display(),
+            definition.unit.version,
+            own.strip_prefix(&definition.directory).unwrap_or(own).join("bin/python").display()
+        )
+    })
+}
+
+/// Returns the Python that a script names by an absolute path.
+fn interpreter(script: &Path) -> Option<PathBuf> {
+    let text = head(script)?;
+    if script.ends_with("bin/activate") {
+        let mut values = text.lines().filter_map(|line| first_path(line.split_once("VIRTUAL_ENV=")?.1));
+        return values.next().map(|root| root.join("bin/python"));
+    }
+
+    let mut lines = text.strip_prefix("#!")?.lines();
+    let first = lines.next()?;
+    // pip goes through /bin/sh if the path is long or has a space.
+    let line = lines.next().and_then(|second| second.strip_prefix("'''exec'")).unwrap_or(first);
+    first_path(line).filter(|path| is_python(path)).map(Path::to_owned)
+}
+
+fn first_path(text: &str) -> Option<&Path> {
+    let word = match text.trim_start().strip_prefix(['"', '\'']) {
+        Some(quoted) => quoted.split(['"', '\'']).next(),
+        None => text.split_whitespace().next(),
+    };
+    word.map(Path::new).filter(|path| path.is_absolute())
+}
+
+fn is_python(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("python"))
+}
+
+fn is_environment(path: &Path) -> bool {
+    path.join("pyvenv.cfg").exists() || path.join("conda-meta").exists()
+}
+
+fn head(path: &Path) -> Option<String> {
+    let mut bytes = Vec::new();
+    File::open(path).ok()?.take(HEAD_BYTES).read_to_end(&mut bytes).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    /// Returns the warnings for a worker of `@/v2`, whose gunicorn begins with this text.
+    fn warnings_for(command: &str, gunicorn: &str) -> Vec<String> {
+        let temporary = tempfile::tempdir().unwrap();
+        let root = temporary.path().canonicalize().unwrap();
+        for (name, text) in [
+            ("v1/.venv/pyvenv.cfg", ""),
+            ("v2/.venv/pyvenv.cfg", ""),
+            ("v2/.venv/bin/gunicorn", gunicorn),
+            ("v2/.venv/bin/activate", "VIRTUAL_ENV=\"@/v1/.venv\""),
+            ("v2/manage.py", "#!@/v1/.venv/bin/python"),
+            ("v2/start", "#!/bin/sh\n# in @/current\nexec .venv/bin/gunicorn"),
+            ("v2/linked.sh", "cd @/current"),
+        ] {
+            fs::create_dir_all(root.join(name).parent().unwrap()).unwrap();
+            fs::write(root.join(name), text.replace('@', root.to_str().unwrap())).unwrap();
+        }
+        std::os::unix::fs::symlink("v2", root.join("current")).unwrap();
+
+        let mut definition = Definition::example(&root.join("v2"));
+        definition.invocation.search_path = root.join("v2/.venv/bin").into();
+        definition.lifecycle.workers.insert("jobs".to_owned(), command.to_owned());
+        warnings(&definition)
+    }
+
+    #[test]
+    fn a_copied_environment_is_found_wherever_its_scripts_run() {
+        for (command, count) in [
+            (".venv/bin/gunicorn app:app", 1),
+            ("true && A=1 flock x ./.venv/bin/gunicorn; gunicorn", 1),
+            ("gunicorn", 1),
+            ("./start", 1),
+            ("./manage.py migrate", 1),
+            (". .venv/bin/activate; python app.py", 1),
+            ("sh linked.sh", 1),
+            (".venv/bin/python -m gunicorn", 0),
+            (".venv/bin/python3 manage.py", 0),
+        ] {
+            assert_eq!(warnings_for(command, "#!@/v1/.venv/bin/python3\n").len(), count, "{command}");
+        }
+    }
+
+    #[test]
+    fn only_the_interpreter_of_another_environment_gets_a_warning() {
+        for (text, count) in [
+            ("#!/bin/sh\n'''exec' \"@/v 0/.venv/bin/python\" \"$0\"", 1),
+            ("#!@/current/.venv/bin/python", 1),
+            ("#!@/v2/.venv/bin/python -u", 0),
+            ("#!/usr/bin/env python3", 0),
+            ("#!/usr/bin/python3", 0),
+            ("\x7fELF", 0),
+        ] {
+            assert_eq!(warnings_for("gunicorn", text).len(), count, "{text}");
+        }
+    }
+}
