@@ -169,6 +169,7 @@ impl Backend for Units<'_> {
 
     async fn start(&mut self) -> Result<Option<Failure>> {
         self.release.is_pending = false;
+        self.release.is_stopped = false;
         self.release.save()?;
         self.definition.unit.start().await.map(|()| None)
     }

@@ -35,6 +35,9 @@ pub(super) struct Release {
     /// Its unit was never started: the deployment is still at `--before`, or was killed there.
     #[serde(default)]
     pub(super) is_pending: bool,
+    /// `kenger app stop` has stopped it, and no command has started it since.
+    #[serde(default)]
+    pub(super) is_stopped: bool,
     #[serde(default)]
     pub(super) outcome: Outcome,
 }
@@ -83,6 +86,7 @@ impl Release {
             invocation: Some(definition.invocation.clone()),
             lifecycle: definition.lifecycle.clone(),
             is_pending: true,
+            is_stopped: false,
             outcome: Outcome::Undecided,
         }
     }

@@ -124,7 +124,6 @@ impl Settings {
         }
         definition.adopt_links(links);
         self.apply(&mut definition)?;
-        definition.adopt_links(definition.links_to(&definition.directory));
         definition.check()?;
         definition.invocation.assets_from = self.earlier_directories(&definition)?;
 
@@ -249,7 +248,7 @@ impl Settings {
         Ok(known.split_off(provided.len()))
     }
 
-    fn apply(&self, definition: &mut Definition) -> Result<()> {
+    pub(super) fn apply(&self, definition: &mut Definition) -> Result<()> {
         let mut variables = self.read_variables(definition)?;
         for name in &self.variables.unset {
             definition.invocation.env_files.disown(name);
@@ -265,7 +264,9 @@ impl Settings {
         definition.invocation.health_path =
             self.health_path.clone().or(definition.invocation.health_path.take());
         self.lifecycle.apply(&mut definition.lifecycle);
-        self.commands.apply(&mut definition.lifecycle)
+        self.commands.apply(&mut definition.lifecycle)?;
+        definition.adopt_links(definition.links_to(&definition.directory));
+        Ok(())
     }
 
     fn warn_of_differences(&self, old: &Definition, new: &Definition) {

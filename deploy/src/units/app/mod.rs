@@ -5,6 +5,7 @@ mod remove;
 mod restart;
 mod set;
 mod status;
+mod stopped;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -59,6 +59,7 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
 
     // This also updates a unit of an earlier release.
     definition.install().await?;
+    release.is_stopped = false;
     release.save()?;
     let mut record = definition.record();
     record.overrides = command.lifecycle.given();
@@ -157,8 +158,11 @@ pub(super) async fn stop(namespace: &NamespaceName) -> Result<()> {
     }
 
     let _deferred = StopSignals::listen()?;
-    for release in releases {
+    for mut release in releases {
+        release.is_stopped |= release.unit().is_enabled().await;
         release.unit().stop().await?;
+        // Stopping must work on a full disk.
+        let _ = release.save();
     }
     // Stopping must work without the registry.
     let _ = tokio::time::timeout(installed::LOOKUP_TIMEOUT, abort_orphaned_rollout(namespace)).await;

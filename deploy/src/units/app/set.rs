@@ -4,6 +4,7 @@ use clap::Args;
 use kenger_types::rollout::Rollout;
 use kenger_types::{NamespaceName, ServiceVersion};
 
+use super::stopped;
 use crate::driver::registry::Registry;
 use crate::driver::version;
 use crate::process::terminal::{remark, warn};
@@ -69,6 +70,18 @@ pub(super) async fn release(command: SetCommand) -> Result<()> {
         }
         _ => {}
     }
+
+    let settings =
+        Settings { dir: Some(current.directory.clone()), env, variables, lifecycle, ..Settings::default() };
+    if !rollout.now && stopped::is_stopped(&registry, &current).await? {
+        if version.is_some() || !rollout.replay.is_empty() {
+            return Err(CommandError::Usage(format!(
+                "{namespace} is stopped, so no version is rolled out; omit --version and --replay, or add --now to start it"
+            )));
+        }
+        return stopped::set(&registry, &settings, migrate).await;
+    }
+
     if let Some(changes) = changes {
         warn(&format!("this also releases the files that have changed since {}: {changes}", current.version));
     }
@@ -77,8 +90,6 @@ pub(super) async fn release(command: SetCommand) -> Result<()> {
         None => next_version(&registry, &current.version, rollout.replace || rollout.now).await?,
     };
 
-    let settings =
-        Settings { dir: Some(current.directory), env, variables, lifecycle, ..Settings::default() };
     let command = DeployCommand {
         namespace,
         version: Some(version),
