@@ -211,7 +211,7 @@ class Machine:
         lab.cleanup.callback(run, "docker", "rm", "--force", self.name)
         self.boot()
 
-    def boot(self):
+    def boot(self, waits_for_units=True):
         run("docker", "start", self.name)
         pid = run("docker", "inspect", "--format", "{{.State.Pid}}", self.name).strip()
         link = f"m{self.address.rsplit('.', 1)[1]}"
@@ -227,7 +227,8 @@ class Machine:
         def has_booted():
             return self.sh("systemctl is-system-running", code=None).strip() in ("running", "degraded")
 
-        eventually("systemd has started", has_booted)
+        if waits_for_units:
+            eventually("systemd has started", has_booted)
 
     def power_off(self):
         run("docker", "stop", self.name)

@@ -4,9 +4,11 @@ import os
 import shlex
 import shutil
 
+import pytest
 from lab import HERE, HOST, eventually, run
 from test_app import COMMAND, SECRET, deploy, programs, runs, serves, status, upload
 from test_getting_started import QUICK_ROLLOUTS
+from test_habits import ROLLBACK, THROUGH_THE_LINK, deploy_link, runs_the_files_of, switch_link
 
 # The commit of $KENGER_OLD_BIN: `LATEST_RELEASE` in xtask.
 RELEASE = "57b2208b"
@@ -30,13 +32,47 @@ def old_package(directory):
     return directory / "old.deb"
 
 
-def test_applications_of_the_latest_release(lab, monkeypatch):
+@pytest.fixture
+def machine(lab, monkeypatch):
+    """A server of the release, with a route to the shop."""
     monkeypatch.setenv("OLD_DEB", str(old_package(lab.directory)))
     machine = lab.add_machine()
     machine.install("OLD_DEB")
     assert " 0.10." in machine.sh("kenger --version")
     lab.init(machine).sh(f"kengerctl route set {HOST} shop")
+    return machine
 
+
+def test_links_and_stops_of_the_latest_release(machine):
+    deploy_link(machine, "v1", THROUGH_THE_LINK)
+    deploy_link(machine, "v2")
+    machine.install()
+    deploy_link(machine, "v3", mode="crashes", code=76)
+    machine.reboot()
+    runs_the_files_of(machine, "v2")
+    machine.sh(f"{ROLLBACK} --version v1")
+    runs_the_files_of(machine, "v1")
+
+    # The release reads the new records, and reuses what was typed.
+    machine.write("/srv/shop/.env", "SUFFIX=!")
+    deploy_link(machine, "v4", "--env-file /srv/shop/.env")
+    machine.copy(os.environ["OLD_DEB"], "/var/tmp/old.deb")
+    machine.sh("dpkg --install /var/tmp/old.deb; kenger app restart shop")
+    deploy_link(machine, "v5")
+    serves(machine, "v5!")
+    machine.sh("kenger app stop shop")
+
+    switch_link(machine, "rejected")
+    machine.install()
+    output = machine.sh("kenger app set shop --unset SUFFIX")
+    assert "stays stopped" in output
+    assert "point the link to /srv/shop/v5" in output
+    switch_link(machine, "v5")
+    machine.sh("kenger app start shop")
+    runs_the_files_of(machine, "v5")
+
+
+def test_applications_of_the_latest_release(lab, machine):
     # Most commands rewrite the unit, so each gets a separate application.
     flags = f"--now -e SECRET={shlex.quote(SECRET)} -e LD_BIND_NOW=1 --health-path /up {COMMAND}"
     for name in ("set", "reused", "stopped", "removed", "untouched"):
