@@ -66,6 +66,16 @@ def test_a_link_to_the_current_version(machine):
     assert machine.sh("find /etc/kenger/apps /var/lib/kenger-deploy -type f") == ""
 
 
+def test_a_link_that_is_switched_after_the_first_deployment(machine):
+    switch_link(machine, "v0")
+    [warning] = warnings(deploy(machine, "v1", THROUGH_THE_LINK))
+    assert f"names the link {CURRENT}, and so uses the files in /srv/shop/v0" in warning
+
+    deploy_link(machine, "v2", mode="crashes", code=76)
+    machine.reboot()
+    runs_the_files_of(machine, "v1")
+
+
 def test_an_edited_env_file(machine):
     machine.write("/srv/shop/.env", "KEY=revoked\nDEBUG=1\n")
     assert warnings(deploy(machine, "v1", f"--env-file ../.env {COMMAND}")) == []

@@ -60,9 +60,9 @@ async fn repair_version(path: &Path) -> Result<()> {
     systemd::systemctl(&["daemon-reload"]).await
 }
 
-/// Pins the [links](super::links) in the units of releases before 0.11, and restarts nothing. Needs the application's lock.
+/// Pins the [links](super::links) that were unknown when a unit was written, and restarts nothing. Needs the application's lock.
 ///
-/// They have not recorded their links. One counts if it leads to the version that is being `deployed`, or to the current one.
+/// Releases before 0.11 have recorded none. One counts if it leads to the version that is being `deployed`, or to the current one.
 pub(super) async fn pin_links(registry: &Registry, deployed: Option<&Path>) -> Result<()> {
     let Some(current) = installed::find_current(registry).await? else { return Ok(()) };
     let directories = deployed.into_iter().chain([&*current.directory]);
@@ -70,14 +70,15 @@ pub(super) async fn pin_links(registry: &Registry, deployed: Option<&Path>) -> R
     for mut release in Release::all(&registry.namespace)? {
         // A unit that cannot be read must not prevent its replacement.
         let Ok(mut definition) = installed::definition(&release, registry) else { continue };
-        // `app set` passes an unrecognized link on to the next version, whose restart then corrects it.
+        // A link may not have led to the current version yet when that was deployed.
         let is_current = release.version == current.version;
         let is_recorded = definition.invocation.links.is_some();
-        if is_recorded && !(is_current && deployed.is_none() && definition.links().is_empty()) {
+        if is_recorded && !(is_current && definition.links().is_empty()) {
             continue;
         }
 
-        for directory in directories.clone() {
+        // During a deployment, a link to the current version may be meant to name the previous one.
+        for directory in directories.clone().take(if is_recorded { 1 } else { usize::MAX }) {
             let found = definition.links_to(directory);
             definition.adopt_links(
                 found.iter().filter_map(|link| link.moved(directory, &release.directory)).collect(),
@@ -95,8 +96,8 @@ pub(super) async fn pin_links(registry: &Registry, deployed: Option<&Path>) -> R
     Ok(())
 }
 
-/// The link may lead to a rejected version, of which no record is left. It may also lead to a similar application, so it stays.
-fn warn_of_links_to_siblings(definition: &Definition) {
+/// The link may lead to a rejected version, or to one from before Kenger. It may also lead to a similar application, so it stays.
+pub(super) fn warn_of_links_to_siblings(definition: &Definition) {
     let Definition { directory, unit, .. } = definition;
     let entries = |path: &Path| fs::read_dir(path).into_iter().flatten().flatten().take(ENTRIES_MAX);
     let names: Vec<_> = entries(directory).map(|entry| entry.file_name()).collect();

@@ -17,6 +17,7 @@ use super::lifecycle::{CommandFlags, Lifecycle, LifecycleFlags};
 use super::links::{self, Link};
 use super::recovery::{RecoveredVersion, Recovery};
 use super::release::Release;
+use super::repair::warn_of_links_to_siblings;
 use super::resolve::Location;
 use super::unit::Unit;
 use super::{expansion, installed, names, resolve};
@@ -131,6 +132,8 @@ impl Settings {
         if let Some(previous) = previous.and_then(|previous| installed::definition(previous, registry).ok()) {
             self.warn_of_differences(&previous, &definition);
             warn_of_links_to(&previous, &definition);
+        } else if definition.links().is_empty() {
+            warn_of_links_to_siblings(&definition);
         }
         if self.program.is_empty() {
             warn_of_earlier_directories(&definition)?;
