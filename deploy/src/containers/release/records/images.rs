@@ -15,6 +15,8 @@ pub(crate) const CURRENT: &str = "current";
 pub(crate) const PREVIOUS: &str = "previous";
 /// `docker diff` also lists these after a file in them has come and gone.
 const SCRATCH_DIRECTORIES: [&str; 3] = ["/run", "/tmp", "/var/tmp"];
+/// The names of the directories in which servers keep the locks of one run.
+const LOCK_DIRECTORIES: [&str; 4] = ["run", "tmp", "lock", "locks"];
 
 /// The ids of the images that [`save`] has made, and that still exist.
 pub(crate) type Saved = Record<BTreeSet<String>>;
@@ -69,12 +71,20 @@ fn leftovers(changes: &str, needs_own_files: bool) -> Vec<&str> {
     }
 
     let directories = BTreeSet::from_iter(added.clone().filter_map(|path| Some(path.rsplit_once('/')?.0)));
-    let is_marker = |path: &str| {
-        let last_word =
-            path.rsplit(|character: char| !character.is_alphanumeric()).next().unwrap_or_default();
-        ["pid", "lock"].iter().any(|word| last_word.eq_ignore_ascii_case(word))
-    };
-    added.filter(|path| is_marker(path) && !directories.contains(path)).collect()
+    added.filter(|path| marks_a_run(path) && !directories.contains(path)).collect()
+}
+
+/// Elsewhere than in [`LOCK_DIRECTORIES`], a lock file is meant to last. An application without its `install.lock` installs itself again.
+fn marks_a_run(path: &str) -> bool {
+    let path = path.to_ascii_lowercase();
+    let Some((directory, name)) = path.rsplit_once('/') else { return false };
+    match Vec::from_iter(name.split(|character: char| !character.is_alphanumeric()))[..] {
+        [.., "pid"] | [.., "pid" | "sock", "lock"] => true,
+        [.., "lock"] => {
+            !name.contains("install") && directory.split('/').any(|part| LOCK_DIRECTORIES.contains(&part))
+        }
+        _ => false,
+    }
 }
 
 /// Returns true if the container has deleted or changed a file of its image. Nothing can undo that, so it may need what it has added:
@@ -123,5 +133,12 @@ mod tests {
         assert_eq!(leftovers(changes, true), markers);
         assert_eq!(leftovers(&format!("{changes}\nD /app/moved"), false), markers);
         assert_eq!(leftovers(&format!("{changes}\nC /yarn.lock"), false), markers);
+    }
+
+    #[test]
+    fn a_saved_installation_keeps_its_lock_files() {
+        let kept = "A /app/data/install.lock\nA /app/tmp/Installed.LOCK\nA /app/composer.lock\nA /setup.lock";
+        let changes = format!("C /app/config.php\n{kept}\nA /app/tmp/server.lock\nA /app/db.sock.lock");
+        assert_eq!(leftovers(&changes, false), ["/app/tmp/server.lock", "/app/db.sock.lock"]);
     }
 }
