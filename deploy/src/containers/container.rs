@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 
 use crate::process::env;
@@ -11,6 +12,8 @@ use crate::process::env;
 pub(super) type LabelMap = BTreeMap<String, String>;
 
 const SHORT_ID_CHARS: usize = 12;
+/// The engine's default for `stop_grace_period`.
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Go writes an empty list or map as `null`.
 pub(super) fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
@@ -64,9 +67,27 @@ impl Container {
         self.state.status != "created"
     }
 
+    pub(super) fn created_at(&self) -> Option<SystemTime> {
+        humantime::parse_rfc3339(&self.created).ok()
+    }
+
+    pub(super) fn started_at(&self) -> Option<SystemTime> {
+        humantime::parse_rfc3339(&self.state.started_at).ok()
+    }
+
+    /// While it runs, this is the end of its previous run.
+    pub(super) fn finished_at(&self) -> Option<SystemTime> {
+        humantime::parse_rfc3339(&self.state.finished_at).ok()
+    }
+
+    pub(super) fn stop_timeout(&self) -> Duration {
+        let seconds = self.config.stop_timeout.and_then(|seconds| u64::try_from(seconds).ok());
+        seconds.map_or(STOP_TIMEOUT, Duration::from_secs)
+    }
+
     pub(super) fn time_since_start(&self) -> Option<Duration> {
         let now = UNIX_EPOCH + Duration::from_millis(env::unix_ms());
-        Some(now.duration_since(humantime::parse_rfc3339(&self.state.started_at).ok()?).unwrap_or_default())
+        Some(now.duration_since(self.started_at()?).unwrap_or_default())
     }
 
     /// Returns true if it is down, and its last run has ended with an error.
@@ -82,6 +103,15 @@ impl Container {
     /// Returns one of the labels that Compose sets, such as `service`.
     pub(super) fn compose_label(&self, name: &str) -> Option<&str> {
         self.config.labels.get(&format!("com.docker.compose.{name}")).map(String::as_str)
+    }
+
+    pub(super) fn service(&self) -> &str {
+        self.compose_label("service").unwrap_or_default()
+    }
+
+    /// False for a container of `docker compose run`, or of a hook.
+    pub(super) fn is_replica(&self) -> bool {
+        self.compose_label("oneoff") == Some("False")
     }
 
     /// Returns its number among the replicas of its service.
@@ -139,10 +169,6 @@ pub(super) struct RestartPolicy {
 }
 
 impl RestartPolicy {
-    pub(super) fn is_none(&self) -> bool {
-        matches!(self.name.as_str(), "" | "no")
-    }
-
     /// Returns true if the engine restarts the container after any exit.
     pub(super) fn is_permanent(&self) -> bool {
         matches!(self.name.as_str(), "always" | "unless-stopped")
@@ -165,6 +191,8 @@ pub(super) struct State {
     pub(super) started_at: String,
     pub(super) finished_at: String,
     pub(super) exit_code: i64,
+    #[serde(rename = "OOMKilled")]
+    pub(super) oom_killed: bool,
     /// Why the engine could not start it.
     pub(super) error: String,
     #[serde(deserialize_with = "or_default")]
@@ -211,6 +239,9 @@ pub(super) struct Config {
     pub(super) stop_timeout: Option<i64>,
     #[serde(deserialize_with = "or_default")]
     pub(super) healthcheck: Healthcheck,
+    /// By their paths, the `VOLUME`s.
+    #[serde(deserialize_with = "or_default")]
+    pub(super) volumes: BTreeMap<String, IgnoredAny>,
 }
 
 /// Times are in nanoseconds. Zero stands for the engine's default.

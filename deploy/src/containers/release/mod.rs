@@ -1,53 +1,45 @@
-//! `kenger compose release`: the program behind the script `kenger-release`.
+//! `kenger compose release`: the program behind the script `kenger-release`. It looks, decides and acts.
 //!
-//! [`forward`] and [`rollback`] make a plan, and the [`driver`] carries it out. The agent registers the containers, and the leader decides
-//! the rollout. The command reads its progress from the engine, the registry and its records, so an interrupted release continues when it
-//! is run again.
+//! | step | from | to |
+//! |---|---|---|
+//! | [`look`] | Compose, the engine, the registry and the records | a [`snapshot`] |
+//! | [`decide`](mod@decide) | the [`request`] and that snapshot | a [`plan`] or a refusal, without I/O |
+//! | [`act`] | that plan | new containers, or the old ones again |
 //!
-//! Each folder uses only those below it:
+//! The three do not use each other. The first and the last share a [`session`], the [`records`] and the way to [`docker`], and all
+//! know the user's [`project`].
 //!
-//! | folder | question |
-//! |---|---|
-//! | [`backend`] | in which steps are the containers replaced, and put back? |
-//! | [`plan`] | may the versions overlap, and may the release begin? |
-//! | [`judging`] | has the new version failed, and what becomes of it then? |
-//! | [`parts`] | which other services change with it, and which run before it? |
-//! | [`records`] | what must be remembered to go back? |
-//! | [`traffic`] | how do requests wait, and leave a container? |
-//! | [`project`] | what does the Compose file say, and which containers has a service? |
-//! | [`docker`] | how does this command reach Compose and the engine? |
+//! The agent registers the containers, and the leader decides the rollout. A snapshot shows how far a release has come, so an
+//! interrupted one continues when it is run again.
 
-mod backend;
+mod act;
+mod decide;
 mod docker;
-mod flags;
-mod forward;
-mod judging;
-mod parts;
+mod look;
 mod plan;
 mod project;
 mod records;
-mod rollback;
-mod traffic;
+mod request;
+mod session;
+mod snapshot;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use kenger_types::{ServiceVersion, parse};
 
 use super::context::Context;
-use crate::driver::registry::Registry;
 use crate::process::signals::StopSignals;
-use crate::process::terminal::warn;
-use crate::{CommandError, Result, block_on, driver};
-use backend::interrupted;
+use crate::process::terminal::{say, warn};
+use crate::{CommandError, Result, block_on};
+use act::{Holds, interrupted};
+use decide::decide;
 use docker::host::Host;
-use flags::{ComposeFlags, RolloutFlags};
-use project::service::Service;
+use plan::{Decision, Note};
 use records::Records;
 pub use records::archive::filter_archive;
-use traffic::holds::Holds;
-use traffic::site::Site;
+use request::Request;
+use session::Session;
 
 /// After the script was killed, time to give the requests back to containers that it has not stopped.
 const UNDRAIN_TIME: Duration = Duration::from_secs(1);
@@ -61,35 +53,19 @@ or was rolled back · 75 undecided: interrupted, blocked, or failing where data 
 #[derive(Args)]
 #[command(override_usage = "kenger-release SERVICE [OPTIONS]", after_help = EXIT_CODES)]
 pub struct ReleaseCommand {
-    /// A labelled service of the Compose project in the current directory
-    service: String,
     #[command(flatten)]
-    rollout: RolloutFlags,
-    /// Return to the version before the last release now. During a rollout, abort it
-    #[arg(long, conflicts_with_all = ["now", "again", "replace"])]
-    rollback: bool,
-    /// Confirm the version to roll back to
-    #[arg(long, requires = "rollback", conflicts_with_all = ["now", "again", "replace"], value_parser = driver::version)]
-    version: Option<ServiceVersion>,
-    /// Time for the new containers to become ready [default: what their health check allows, at least 60s]
-    #[arg(long, value_name = "TIME", value_parser = parse::seconds)]
-    start_timeout: Option<u32>,
-    /// Time for the losing containers to finish their requests [default: 5m; when stopping first, their stop_grace_period, at least 10s, but 2s for streams]
-    #[arg(long, value_name = "TIME", value_parser = parse::seconds)]
-    drain_timeout: Option<u32>,
+    request: Request,
     #[arg(long, env = "KENGER_SCRIPT_VERSION", default_value = "1", hide = true)]
     script_version: u32,
-    #[command(flatten)]
-    compose: ComposeFlags,
     #[command(flatten)]
     context: Context,
 }
 
 pub fn run(command: &ReleaseCommand) -> ExitCode {
-    block_on(release_until_interrupted(command))
+    block_on(run_until_interrupted(command))
 }
 
-async fn release_until_interrupted(command: &ReleaseCommand) -> Result<()> {
+async fn run_until_interrupted(command: &ReleaseCommand) -> Result<()> {
     let mut stop = StopSignals::listen()?;
     let host = Host::connect(command.script_version);
     let signalled = async {
@@ -110,49 +86,70 @@ async fn release_until_interrupted(command: &ReleaseCommand) -> Result<()> {
         biased;
         () = signalled => Err(interrupted()),
         () = abandoned => Err(interrupted()),
-        result = Box::pin(release(command, &host, &mut holds)) => result,
+        result = Box::pin(run_session(command, &host, &mut holds)) => result,
     };
-    if let Some(holds) = holds {
+    if let Some(holds) = holds.filter(|_| !command.request.dry_run) {
         holds.restore().await;
     }
     result
 }
 
 /// `holds` outlasts an interruption.
-async fn release<'a>(command: &'a ReleaseCommand, host: &Host, holds: &mut Option<Holds<'a>>) -> Result<()> {
-    let context = &command.context;
-    let mut service = Service::read(host, &command.compose, &command.service).await?;
-    let labels = service.labels()?;
-    let holds = holds.insert(Holds::lock(context, labels.namespace.clone()).await?);
-    let mut records = Records::open(context, &service)?;
-    service.include(&records.companions()).await;
-
-    let registry = Registry::with_client(context.client()?, labels.namespace.clone());
-    let site = Site {
-        service,
-        labels,
-        holds,
-        registry: if command.rollback { registry.for_rollback()? } else { registry },
-        start_timeout: command.start_timeout.map(u64::from).map(Duration::from_secs),
-        drain_timeout: command.drain_timeout.map(u64::from).map(Duration::from_secs),
-    };
-
-    let result = match command.rollback {
-        false => forward::release(&site, &command.rollout, &mut records).await,
-        true => rollback::roll_back(&site, command.version.as_ref(), &mut records).await,
-    };
-    if result.is_err() {
-        // The release's error is the one to report, and the next command tries this again.
-        let _ = site.service.remove_unstarted().await;
+async fn run_session<'a>(
+    command: &'a ReleaseCommand,
+    host: &Host,
+    holds: &mut Option<Holds<'a>>,
+) -> Result<()> {
+    let ReleaseCommand { request, context, .. } = command;
+    let mut session = Session::open(host, request, context).await?;
+    let holds = holds.insert(Holds::lock(context, session.registry.namespace.clone()).await?);
+    let mut records = Records::open(context, &session.service)?;
+    if request.dry_run {
+        return dry_run(&mut session, &records).await;
     }
-    if let Err(error) = records.remove_unused_images(&site.service).await {
-        warn(&format!("cannot remove a saved image: {}", error.describe().0));
+
+    if !request.rollback {
+        records.failed.set(true)?;
     }
-    if !command.rollback && matches!(result, Err(CommandError::RolloutFailed(_))) {
+    let result = release(&mut session, holds, &mut records).await;
+    act::tidy_up(&session.service, &mut records).await;
+    if !request.rollback && matches!(result, Err(CommandError::RolloutFailed(_))) {
         warn(&format!(
             "the Compose file still names this version; {}, or `docker compose up` starts it without a rollout",
-            site.service.undo_advice()
+            session.service.undo_advice()
         ));
     }
     result
+}
+
+async fn dry_run(session: &mut Session<'_>, records: &Records) -> Result<()> {
+    let seen = look::look(session, records, None).await?;
+    print(&decide(session.request, &seen.snapshot)?);
+    say("This was a dry run, so nothing was changed");
+    Ok(())
+}
+
+async fn release(session: &mut Session<'_>, holds: &Holds<'_>, records: &mut Records) -> Result<()> {
+    let mut seen = look::look(session, records, None).await?;
+    let mut decision = decide(session.request, &seen.snapshot)?;
+    if let Some(preparation) = decision.preparation() {
+        let sample = act::prepare(&session.service, preparation, &seen).await?;
+        seen = look::look(session, records, sample).await?;
+        decision = decide(session.request, &seen.snapshot)?;
+    }
+
+    print(&decision);
+    match decision {
+        Decision::Act(plan) => act::carry_out(&plan, &seen, session, holds, records).await,
+        Decision::Nothing(_) => Ok(()),
+    }
+}
+
+fn print(decision: &Decision) {
+    for note in decision.text() {
+        match note {
+            Note::Plain(text) => say(&text),
+            Note::Warning(text) => warn(&text),
+        }
+    }
 }

@@ -1,8 +1,10 @@
 //! Asks Compose what `up` would do. It decides by hashes that are internal to it, so only its dry run tells.
 
+use std::collections::BTreeSet;
+
 use super::host::Host;
 use crate::Result;
-use crate::containers::release::flags::ComposeFlags;
+use crate::containers::release::request::ComposeFlags;
 
 pub(crate) struct DryRun {
     /// If not, the events are incomplete.
@@ -16,6 +18,15 @@ impl DryRun {
             [&["--dry-run", "--progress=plain", "--ansi=never", "up", "--no-start"], arguments].concat();
         let (code, output) = host.exchange("capture", &project.command(&command), "").await?;
         Ok(Self { has_succeeded: code == "0", words: output.split_whitespace().map(str::to_owned).collect() })
+    }
+
+    /// Returns the containers that would be replaced, or `None` if the dry run has failed.
+    pub(crate) fn recreated(&self) -> Option<BTreeSet<String>> {
+        self.has_succeeded.then(|| self.containers(&["Recreate"]).map(str::to_owned).collect())
+    }
+
+    pub(crate) fn creates_network(&self) -> bool {
+        self.words.windows(3).any(|words| words[0] == "Network" && words[2] == "Creating")
     }
 
     /// Returns the names of the containers with one of these events, such as `Stopping`.

@@ -3,6 +3,8 @@
 //! It uses the engine's API where no command will do: none creates a container from another one's description, and arguments would
 //! show the values of variables to all users of the machine.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -40,9 +42,47 @@ impl Host {
         decode(&self.docker(&[&["container", "inspect"], ids.as_slice()].concat()).await?)
     }
 
-    pub(crate) async fn image(&self, name: &str) -> Result<Image> {
-        let [image] = decode(&self.docker_quietly(&["image", "inspect", name]).await?)?;
-        Ok(image)
+    pub(crate) async fn has_image(&self, name: &str) -> Result<bool> {
+        Ok(!self.images(&[name.to_owned()].into()).await?.is_empty())
+    }
+
+    /// Returns those of the images that exist, in the same order.
+    pub(crate) async fn images(&self, names: &BTreeSet<String>) -> Result<Vec<Image>> {
+        self.inspect_existing("image", &Vec::from_iter(names.iter().map(String::as_str))).await
+    }
+
+    pub(crate) async fn images_by_name(&self, names: &BTreeSet<String>) -> Result<BTreeMap<String, Image>> {
+        let all = self.images(names).await?;
+        if all.is_empty() || all.len() == names.len() {
+            return Ok(names.iter().cloned().zip(all).collect());
+        }
+
+        // The engine normalizes names, so its output does not tell which are missing.
+        let mut found = BTreeMap::new();
+        for name in names {
+            found.extend(
+                self.inspect_existing("image", &[name]).await?.pop().map(|image| (name.clone(), image)),
+            );
+        }
+        Ok(found)
+    }
+
+    /// `kind` is `image` or `container`. The command fails if one is missing, but still prints the others.
+    pub(crate) async fn inspect_existing<T: DeserializeOwned>(
+        &self,
+        kind: &str,
+        names: &[&str],
+    ) -> Result<Vec<T>> {
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let output = self.docker_unchecked(&[&[kind, "inspect"], names].concat()).await?;
+        // Warnings precede the array, and errors follow it.
+        match (output.find("[\n"), output.rfind("\n]")) {
+            (Some(start), Some(end)) if start < end => decode(&output[start..end + 2]),
+            _ => Ok(Vec::new()),
+        }
     }
 
     /// Creates a container. `networks` has their names and `EndpointSettings`.

@@ -4,6 +4,7 @@
 //! A request is a line on standard output: a mode and the arguments, each after a [`SEPARATOR`]. The script prints all other lines.
 //! Its reply on standard input is the exit code and the output, each before a NUL.
 
+use std::collections::BTreeSet;
 use std::io::{BufRead, Read, Write, stdin, stdout};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,7 +13,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use crate::process::terminal::warn;
+use crate::process::terminal::{remark, warn};
 use crate::{CommandError, Result};
 
 /// Messages cannot contain it, because their control characters are escaped.
@@ -29,6 +30,8 @@ pub(crate) struct Host {
     /// That of release 0.7 lacks the modes `create`, `defer` and `snapshot`.
     pub(crate) is_old_script: bool,
     is_deferring: AtomicBool,
+    /// The topics of the warnings that the user has seen.
+    warnings: Mutex<BTreeSet<String>>,
 }
 
 impl Host {
@@ -46,6 +49,7 @@ impl Host {
             closed,
             is_old_script: script_version < 2,
             is_deferring: AtomicBool::new(false),
+            warnings: Mutex::default(),
         }
     }
 
@@ -84,6 +88,15 @@ impl Host {
         self.request("show", arguments, "").await
     }
 
+    /// Shows both outputs. Compose repeats its warnings with each command, as about orphans, so the user sees only the first of each.
+    pub(crate) async fn compose(&self, arguments: &[&str]) -> Result<()> {
+        let (code, output) = self.exchange("capture", arguments, "").await?;
+        let mut seen = self.warnings.lock().await;
+        let is_new = |line: &&str| topic_of_warning(line).is_none_or(|topic| seen.insert(topic.to_owned()));
+        output.lines().filter(is_new).for_each(remark);
+        check_exit(&code, arguments)
+    }
+
     /// Returns both outputs.
     pub(crate) async fn docker_quietly(&self, arguments: &[&str]) -> Result<String> {
         self.request("capture", arguments, "").await
@@ -96,13 +109,7 @@ impl Host {
 
     pub(crate) async fn request(&self, mode: &str, arguments: &[&str], input: &str) -> Result<String> {
         let (code, output) = self.exchange(mode, arguments, input).await?;
-        if code != "0" {
-            return Err(CommandError::Other(format!(
-                "`docker {}` exited with code {code}",
-                arguments.join(" ")
-            )));
-        }
-        Ok(output)
+        check_exit(&code, arguments).map(|()| output)
     }
 
     /// Returns the exit code and the output.
@@ -127,6 +134,18 @@ impl Host {
     }
 }
 
+fn check_exit(code: &str, arguments: &[&str]) -> Result<()> {
+    match code {
+        "0" => Ok(()),
+        _ => Err(CommandError::Other(format!("`docker {}` exited with code {code}", arguments.join(" ")))),
+    }
+}
+
+/// Leaves out the time, and a list in parentheses, whose order varies.
+fn topic_of_warning(line: &str) -> Option<&str> {
+    line.split_once("level=warning msg=")?.1.split('(').next()
+}
+
 fn read_field() -> Option<String> {
     let mut field = Vec::new();
     stdin().lock().take(REPLY_MAX_BYTES).read_until(0, &mut field).ok()?;
@@ -134,6 +153,9 @@ fn read_field() -> Option<String> {
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(json: &str) -> Result<T> {
-    serde_json::from_str(json)
-        .map_err(|error| CommandError::Other(format!("cannot read the output of docker: {error}")))
+    serde_json::from_str(json).map_err(|error| unreadable(&error))
+}
+
+pub(super) fn unreadable(error: &serde_json::Error) -> CommandError {
+    CommandError::Other(format!("cannot read the output of docker: {error}"))
 }

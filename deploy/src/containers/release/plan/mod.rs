@@ -1,66 +1,178 @@
-//! What a release or a rollback is about to do.
-//!
-//! A pure function chooses its [`order`], and [`preflight`] may reject it.
+//! What a release or a rollback is about to do: each service's [`role`], and each [`step`]. Users read it as [`text`].
 
-pub(super) mod order;
-pub(super) mod preflight;
+pub(super) mod role;
+pub(super) mod step;
+mod text;
 
-use kenger_types::ServiceVersion;
+use std::collections::BTreeMap;
 
-use super::parts::companions::Companions;
-use super::parts::jobs::Jobs;
-use super::parts::one_shots::OneShots;
+use kenger_types::{NamespaceName, ServiceVersion};
+
+use self::role::{Companions, Part};
+use self::step::Steps;
 use super::project::definition::Order;
-use super::project::service::Service;
-use super::records::previous::Previous;
-use crate::containers::container::{Container, Mount};
+use super::records::LastOneShots;
+use crate::driver::Options;
+
+pub(super) const DATA_WARNING: &str = "Data may have changed, and going back does not undo that.";
+
+pub(super) enum Decision {
+    Act(Box<Plan>),
+    /// With the reason.
+    Nothing(String),
+}
+
+impl Decision {
+    /// Returns what must happen before a second look can give the final plan.
+    pub(super) fn preparation(&self) -> Option<&Preparation> {
+        match self {
+            Self::Act(plan) if plan.preparation != Preparation::default() => Some(&plan.preparation),
+            _ => None,
+        }
+    }
+}
 
 pub(super) struct Plan {
+    pub(super) goal: Goal,
+    pub(super) change: Change,
+    /// The other services, by their names.
+    pub(super) parts: BTreeMap<String, Part>,
+    pub(super) companions: Companions,
+    pub(super) dependants: Vec<Dependant>,
+    pub(super) preparation: Preparation,
+    pub(super) steps: Steps,
+    pub(super) options: Options,
+    /// The command tests what no rollout will: the companions, and after stopping first, the policy's checks and the visitors.
+    pub(super) judges: bool,
+    /// The new version can reach something that outlasts its containers.
+    pub(super) has_data: bool,
+    pub(super) caution: Caution,
+    pub(super) way_back: WayBack,
+    pub(super) bookkeeping: Bookkeeping,
+    pub(super) notes: Vec<Note>,
+    pub(super) advice_on_failure: Option<String>,
+}
+
+pub(super) enum Goal {
+    /// The version of the Compose file.
+    Release,
+    /// The file's version has lost its rollout while no command was watching, so its containers are removed.
+    Withdrawal,
+    Rollback(Origin),
+}
+
+/// What describes the containers that a rollback restores.
+#[derive(PartialEq, Eq)]
+pub(super) enum Origin {
+    UnfinishedRelease,
+    LastRelease,
+    /// A release of 0.7 or on another machine has left no record, but these old containers.
+    Containers(Vec<String>),
+}
+
+/// What happens to the containers of the service itself.
+pub(super) struct Change {
+    pub(super) service: String,
+    pub(super) namespace: String,
     pub(super) version: ServiceVersion,
     pub(super) order: Order,
-    pub(super) source: Source,
-    /// Describes the new containers.
-    pub(super) model: Container,
+    /// Why it has that order.
+    pub(super) reason: String,
     pub(super) replicas: usize,
-    /// When stopping first, they may not exist until the old ones are gone.
-    pub(super) new: Vec<Container>,
-    pub(super) old: Vec<Container>,
-    pub(super) companions: Companions,
-    pub(super) jobs: Jobs,
-    pub(super) one_shots: OneShots,
-    /// This command tests what no rollout will: the companions, and after stopping first, the policy's checks and the visitors.
-    pub(super) judges: bool,
+    /// Those of the version that exist already.
+    pub(super) new: Vec<String>,
+    pub(super) old: Vec<String>,
+    /// False if all new containers run already.
+    pub(super) needs_start: bool,
+    /// False for a first start, and for one of unchanged containers.
+    pub(super) replaces: bool,
 }
 
-/// Where the new containers come from.
-pub(super) enum Source {
-    /// A release.
-    File,
-    /// A rollback.
-    Record(Box<Previous>),
+impl Change {
+    pub(super) fn is_idle(&self) -> bool {
+        !self.needs_start && !self.replaces
+    }
 }
 
-impl Plan {
-    /// Returns false if all new containers run already.
-    pub(super) fn needs_start(&self) -> bool {
-        self.new.len() < self.replicas
-            || !self.new.iter().all(Container::is_running)
-            || (self.order == Order::StopFirst && !self.old.is_empty())
-    }
+/// A running service that depends on the released one or on a changed dependency.
+pub(super) struct Dependant {
+    pub(super) name: String,
+    /// That of its labels.
+    pub(super) namespace: Option<NamespaceName>,
+    pub(super) pause: Option<PauseLength>,
+    pub(super) is_restarted: bool,
+    /// It may have resolved the service's address at its start, as nginx does.
+    pub(super) may_keep_address: bool,
+}
 
-    /// Tells the containers of the new version once it has started. A rollback may have restarted old ones.
-    pub(super) fn is_new(&self, container: &Container) -> bool {
-        !container.is_in(&self.old)
-            || matches!(&self.source, Source::Record(record) if record.describes(container))
-    }
+/// How long the requests for a dependant wait.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PauseLength {
+    /// The file does not show which of them need the service.
+    Short,
+    /// Until the replacement ends, for which `docker compose up` would stop the dependant.
+    Whole,
+}
 
-    /// Returns true if the new version can reach something that outlasts its containers.
-    pub(super) fn has_data(&self, service: &Service<'_>) -> bool {
-        let has_data =
-            |name: &str| service.project.services.get(name).is_some_and(|own| own.has_data(service.name));
-        self.model.mounts.iter().any(Mount::is_writable_data)
-            || has_data(service.name)
-            || !self.companions.one_shots.is_empty()
-            || self.companions.sidecars.iter().any(|name| has_data(name))
+/// None of this disturbs what runs.
+#[derive(Default, PartialEq)]
+pub(super) struct Preparation {
+    /// The containers that an interrupted command has created in vain.
+    pub(super) leftovers: Vec<String>,
+    /// The id of the running version's image, which a pull or a build may be about to drop.
+    pub(super) endangered_image: Option<String>,
+    pub(super) needs_sample: bool,
+    /// The other services whose images are missing.
+    pub(super) fetches: Vec<String>,
+}
+
+/// What a failure puts at risk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Caution {
+    /// The service has no data.
+    None,
+    /// It has a writable mount, a job, a hook or a dependency.
+    Data,
+    /// The file says `failure_action: pause`.
+    Pause,
+}
+
+impl Caution {
+    pub(super) fn of(has_data: bool, pauses_on_failure: bool) -> Self {
+        match has_data {
+            _ if pauses_on_failure => Self::Pause,
+            true => Self::Data,
+            false => Self::None,
+        }
     }
+}
+
+/// What returns if the version fails.
+pub(super) enum WayBack {
+    None,
+    /// What the unfinished release has recorded.
+    Recorded(ServiceVersion),
+    /// These old containers. They take the place of an unfinished release's record.
+    Containers {
+        version: ServiceVersion,
+        names: Vec<String>,
+        have_nodes: bool,
+    },
+}
+
+/// What the records learn from the decision.
+#[derive(Default)]
+pub(super) struct Bookkeeping {
+    /// The record of an unfinished release is no longer a way back.
+    pub(super) forgets_unfinished: bool,
+    pub(super) forgets_failure: bool,
+    pub(super) undone: Option<ServiceVersion>,
+    pub(super) advised: Option<Order>,
+    pub(super) one_shots: Option<LastOneShots>,
+}
+
+#[derive(Clone)]
+pub(super) enum Note {
+    Plain(String),
+    Warning(String),
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::containers::container::LabelMap;
@@ -15,14 +14,19 @@ pub(crate) fn assignments(environment: &Environment) -> Vec<String> {
     environment.iter().filter_map(|(name, value)| Some(format!("{name}={}", value.as_ref()?))).collect()
 }
 
-#[derive(Clone, Default, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Definition {
     pub(crate) labels: LabelMap,
     pub(crate) image: Option<String>,
     pub(crate) build: Option<Build>,
     pub(crate) user: String,
+    #[serde(skip_serializing)]
     pub(crate) environment: Environment,
+    entrypoint: Option<Vec<String>>,
+    command: Option<Vec<String>>,
+    restart: String,
+    pull_policy: String,
     container_name: Option<String>,
     network_mode: String,
     pid: String,
@@ -30,7 +34,9 @@ pub(crate) struct Definition {
     mac_address: Option<String>,
     networks: BTreeMap<String, Option<Attachment>>,
     ports: Vec<PortMapping>,
-    volumes: Vec<Volume>,
+    pub(crate) volumes: Vec<Volume>,
+    pub(crate) volumes_from: Vec<String>,
+    tmpfs: Vec<String>,
     scale: Option<usize>,
     deploy: Option<Deploy>,
     pub(crate) configs: Vec<FileReference>,
@@ -39,22 +45,24 @@ pub(crate) struct Definition {
     pub(crate) post_start: Vec<Hook>,
     pub(crate) depends_on: BTreeMap<String, Dependency>,
     pub(crate) profiles: Vec<String>,
-    provider: Option<IgnoredAny>,
+    /// `docker compose up` would not start it, because of its profiles. Compose does not print this.
+    pub(crate) is_inactive: bool,
+    provider: Option<serde_json::Value>,
 }
 
-#[derive(Clone, PartialEq, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Build {
     context: Option<String>,
     dockerfile: Option<String>,
     dockerfile_inline: Option<String>,
 }
 
-#[derive(Clone, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct FileReference {
     pub(crate) source: String,
 }
 
-#[derive(Clone, Default, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Hook {
     pub(crate) command: Option<Vec<String>>,
@@ -62,11 +70,12 @@ pub(crate) struct Hook {
     pub(crate) user: String,
     pub(crate) privileged: bool,
     pub(crate) working_dir: String,
+    #[serde(skip_serializing)]
     pub(crate) environment: Environment,
     pub(crate) per_replica: bool,
 }
 
-#[derive(Clone, Default, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Dependency {
     condition: String,
@@ -97,22 +106,35 @@ impl Dependency {
     }
 }
 
-#[derive(Clone, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Attachment {
     ipv4_address: Option<String>,
     ipv6_address: Option<String>,
     mac_address: Option<String>,
 }
 
-#[derive(Clone, Deserialize)]
-struct Volume {
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Volume {
     #[serde(rename = "type")]
-    kind: String,
-    #[serde(default)]
+    pub(crate) kind: String,
+    /// A path on the host, or a key of the project's volumes.
+    pub(crate) source: Option<String>,
+    pub(crate) target: String,
     read_only: bool,
 }
 
-#[derive(Clone, Deserialize)]
+impl Volume {
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.kind == "volume" && self.source.is_none()
+    }
+
+    pub(crate) fn is_writable_data(&self) -> bool {
+        self.kind != "tmpfs" && !self.read_only
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
 struct PortMapping {
     /// A number or a range.
     #[serde(default)]
@@ -130,13 +152,20 @@ impl PortMapping {
     }
 }
 
-#[derive(Clone, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Deploy {
     replicas: Option<usize>,
     update_config: Option<UpdateConfig>,
+    restart_policy: Option<RestartPolicy>,
 }
 
-#[derive(Clone, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
+struct RestartPolicy {
+    #[serde(default)]
+    condition: String,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
 struct UpdateConfig {
     order: Option<Order>,
     failure_action: Option<String>,
@@ -184,13 +213,46 @@ impl Definition {
         self.update_config().is_some_and(|config| config.failure_action.as_deref() == Some("pause"))
     }
 
+    /// Compose prefers `deploy.restart_policy`, whose word for it is `any`.
+    pub(crate) fn restarts_always(&self) -> bool {
+        let policy = self.deploy.as_ref().and_then(|deploy| deploy.restart_policy.as_ref());
+        matches!(
+            policy.map_or(&self.restart, |policy| &policy.condition).as_str(),
+            "always" | "unless-stopped" | "any"
+        )
+    }
+
+    /// Returns the entrypoint and the command, as far as the file sets them.
+    pub(crate) fn command_line(&self) -> Vec<String> {
+        self.entrypoint.iter().chain(&self.command).flatten().cloned().collect()
+    }
+
+    /// Returns true if Compose may pull or build the image before it creates a container.
+    pub(crate) fn fetches_image(&self, is_present: bool) -> bool {
+        match self.pull_policy.as_str() {
+            "never" => !is_present && self.build.is_some(),
+            "" | "missing" | "if_not_present" => !is_present,
+            _ => true,
+        }
+    }
+
+    pub(crate) fn mounts_at(&self, path: &str) -> bool {
+        self.volumes.iter().any(|volume| volume.target == path)
+            || self.tmpfs.iter().any(|mount| mount.split(':').next() == Some(path))
+    }
+
+    /// Returns true if its containers refer to those of another service by their ids.
+    pub(crate) fn refers_to_containers(&self) -> bool {
+        self.joined_services().next().is_some() || !self.volumes_from.is_empty()
+    }
+
     pub(crate) fn publishes_port(&self) -> bool {
         !self.ports.is_empty()
     }
 
     /// Returns true if it has a writable mount, a hook, or a dependency such as a job or a database, apart from `ignored`.
     pub(crate) fn has_data(&self, ignored: &str) -> bool {
-        self.volumes.iter().any(|volume| volume.kind != "tmpfs" && !volume.read_only)
+        self.volumes.iter().any(Volume::is_writable_data)
             || !self.pre_start.is_empty()
             || !self.post_start.is_empty()
             || self.depends_on.keys().any(|dependency| dependency != ignored)

@@ -2,14 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
-use super::definition::{Definition, Dependency};
-use crate::Result;
+use super::definition::{Definition, Dependency, Volume};
 use crate::containers::container::{Container, Mount};
-use crate::containers::release::docker::host::decode;
 
-#[derive(Clone, Default, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Project {
     pub(crate) name: String,
     pub(crate) services: BTreeMap<String, Definition>,
@@ -21,12 +19,12 @@ pub(crate) struct Project {
     volumes: BTreeMap<String, Option<NamedVolume>>,
 }
 
-#[derive(Clone, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct NamedVolume {
     name: Option<String>,
 }
 
-#[derive(Clone, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct FileSource {
     /// Only a file is mounted. Compose copies a `content` or an `environment` into each container.
     file: Option<String>,
@@ -34,8 +32,8 @@ struct FileSource {
 
 impl Project {
     /// Reads the output of `docker compose config --format json`, which doubles each `$`.
-    pub(crate) fn parse(json: &str) -> Result<Self> {
-        decode(&json.replace("$$", "$"))
+    pub(crate) fn parse(json: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(&json.replace("$$", "$"))
     }
 
     /// Adds what it lacks. Compose prints only the configs, secrets and volumes of the services that it was asked for.
@@ -45,6 +43,24 @@ impl Project {
         self.configs.append(&mut other.configs);
         self.secrets.append(&mut other.secrets);
         self.volumes.append(&mut other.volumes);
+    }
+
+    /// A service that the file no longer has gets an empty one.
+    pub(crate) fn definition(&self, service: &str) -> Definition {
+        self.services.get(service).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn with_containers(&self) -> impl Iterator<Item = (&str, &Definition)> {
+        self.services.iter().filter(|(_, own)| own.has_containers()).map(|(name, own)| (name.as_str(), own))
+    }
+
+    /// Returns the path of a bind mount, or the engine's name of a named volume.
+    pub(crate) fn source_of<'a>(&'a self, volume: &'a Volume) -> Option<&'a str> {
+        let source = volume.source.as_deref()?;
+        match volume.kind.as_str() {
+            "bind" => Some(source),
+            _ => self.volumes.get(source)?.as_ref()?.name.as_deref(),
+        }
     }
 
     pub(crate) fn is_anonymous_volume(&self, mount: &Mount) -> bool {
@@ -97,12 +113,31 @@ impl Project {
         self.dependencies_of(service).iter().any(|(name, _)| name == dependency)
     }
 
+    /// Returns true if Compose starts a service only once the dependency is healthy.
+    pub(crate) fn awaits_health(&self, service: &str, dependency: &str) -> bool {
+        self.dependencies_of(service).iter().any(|(name, demand)| name == dependency && demand.needs_health())
+    }
+
+    /// Returns the services that name one in their `depends_on`.
+    pub(crate) fn dependants_of(&self, service: &str) -> impl Iterator<Item = (&str, &Dependency)> {
+        self.with_containers().filter_map(move |(name, other)| Some((name, other.depends_on.get(service)?)))
+    }
+
+    /// `docker compose run` sets up the networks and volumes of all these, despite `--no-deps`.
+    pub(crate) fn with_dependencies(&self, service: &str) -> BTreeSet<String> {
+        self.dependencies_of(service).into_iter().map(|(name, _)| name).chain([service.to_owned()]).collect()
+    }
+
+    pub(crate) fn with_sidecars(&self, host: &str) -> Vec<String> {
+        [vec![host.to_owned()], self.sidecars_of(host)].concat()
+    }
+
     /// Returns the services that live in a service's kernel namespaces, directly or not, each after its host.
     pub(crate) fn sidecars_of(&self, host: &str) -> Vec<String> {
         let mut found = Vec::new();
         for (name, definition) in &self.services {
             if definition.has_containers() && definition.joined_services().any(|(_, joined)| joined == host) {
-                let family = Vec::from_iter([name.clone()].into_iter().chain(self.sidecars_of(name)));
+                let family = self.with_sidecars(name);
                 found.retain(|earlier| !family.contains(earlier));
                 found.extend(family);
             }
@@ -119,6 +154,12 @@ impl Project {
                 found.push((name.clone(), dependency.clone()));
             }
         }
+    }
+
+    /// Names what a service's container lacks unless Compose creates and starts it.
+    pub(crate) fn addition(&self, service: &Definition) -> Option<String> {
+        let hook = (!service.post_start.is_empty()).then(|| "the post_start hook".to_owned());
+        self.copied_file(service).or(hook)
     }
 
     /// Names a file that Compose copies into a service's containers, and of which the engine knows nothing.

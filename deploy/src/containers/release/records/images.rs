@@ -6,7 +6,7 @@ use std::io::Write;
 use crate::Result;
 use crate::containers::container::Container;
 use crate::containers::context::Record;
-use crate::containers::release::project::service::Service;
+use crate::containers::release::docker::service::Service;
 use crate::process::env::host_name;
 use crate::process::terminal::{say, warn};
 
@@ -105,7 +105,7 @@ pub(crate) async fn remove_unused(
 ) -> Result<()> {
     let host = service.host;
     for image in saved.get() - needed {
-        if host.image(&image).await.is_ok() {
+        if host.has_image(&image).await? {
             if !host.containers(&[format!("ancestor={image}")]).await?.is_empty() {
                 continue;
             }

@@ -6,18 +6,17 @@ pub(super) mod archive;
 pub(super) mod images;
 pub(super) mod previous;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use kenger_types::ServiceVersion;
 use kenger_types::gateway::VersionTraffic;
+use kenger_types::{Revision, ServiceVersion};
 use serde::{Deserialize, Serialize};
 
 use self::images::Saved;
 use self::previous::Previous;
+use super::docker::service::Service;
 use super::project::definition::Order;
-use super::project::service::Service;
 use crate::Result;
-use crate::containers::container::Container;
 use crate::containers::context::{Context, Record};
 
 const UNDONE_MAX: usize = 32;
@@ -33,18 +32,58 @@ pub(super) struct Records {
     /// `kenger-release shop || kenger-release shop --rollback` must not undo the last good release.
     pub(super) failed: Record<bool>,
     /// The versions that `--rollback` has undone, the latest first. A stop-first release may leave no rollout that would tell.
-    undone: Record<Vec<ServiceVersion>>,
+    pub(super) undone: Record<Vec<ServiceVersion>>,
     pub(super) saved: Saved,
     /// The order about which the operator was last advised.
     pub(super) advised: Record<Option<Order>>,
     pub(super) last_one_shots: Record<Option<LastOneShots>>,
+    /// The rollout that a release has paused for its one-shots. The registry does not tell that from an operator's pause.
+    pub(super) paused: Record<Option<Revision>>,
 }
 
 /// Those of the last release that had any, whatever has become of it. Their containers may not show that they are one-shots.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct LastOneShots {
     pub(super) version: ServiceVersion,
+    #[serde(default)]
     pub(super) names: Vec<String>,
+    /// Only with its command does one run again after its container was removed. Release 0.10 records none of the following, and its
+    /// guide advised removing the container of one that must not run again.
+    #[serde(default)]
+    pub(super) commands: BTreeMap<String, Vec<String>>,
+    /// Those that had failed before the release, as a crashed worker has.
+    #[serde(default)]
+    pub(super) had_failed: BTreeSet<String>,
+    /// The Unix time at which the release has succeeded.
+    #[serde(default)]
+    pub(super) succeeded_ms: Option<u64>,
+}
+
+impl LastOneShots {
+    pub(super) fn new(version: ServiceVersion) -> Self {
+        Self {
+            version,
+            names: Vec::new(),
+            commands: BTreeMap::new(),
+            had_failed: BTreeSet::new(),
+            succeeded_ms: None,
+        }
+    }
+
+    /// Adds one that is about to run.
+    pub(super) fn insert(&mut self, name: &str, command: Vec<String>, had_failed: bool) {
+        self.retain(|other| other != name);
+        self.names.push(name.to_owned());
+        self.commands.insert(name.to_owned(), command);
+        self.had_failed.extend(had_failed.then(|| name.to_owned()));
+        self.succeeded_ms = None;
+    }
+
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.names.retain(|name| is_kept(name));
+        self.commands.retain(|name, _| is_kept(name));
+        self.had_failed.retain(|name| is_kept(name));
+    }
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -70,6 +109,7 @@ impl Records {
             undone: context.record(&format!("undone.{name}"))?,
             advised: context.record(&format!("advised.{name}"))?,
             last_one_shots: context.record(&format!("one-shots.{name}"))?,
+            paused: context.record(&format!("paused.{name}"))?,
             saved: context.record(&format!("saved.{name}"))?,
         })
     }
@@ -83,13 +123,12 @@ impl Records {
             .collect()
     }
 
-    /// Returns the one-shots of the unfinished release.
-    pub(super) fn one_shots(&self) -> Vec<String> {
-        self.unfinished.get().iter().flat_map(|unfinished| unfinished.previous.one_shots.clone()).collect()
-    }
-
-    pub(super) fn is_undone(&self, version: &ServiceVersion) -> bool {
-        self.undone.get().contains(version)
+    /// Returns the ids of all images that the records name.
+    pub(super) fn image_ids(&self, service: &Service<'_>) -> Result<BTreeSet<String>> {
+        let records =
+            self.unfinished.get().iter().map(|unfinished| &unfinished.previous).chain(self.previous.get());
+        let records = records.flat_map(|record| record.with_companions(service.name));
+        records.map(|(_, record)| Ok(record.model()?.image)).collect()
     }
 
     pub(super) fn set_undone(&mut self, version: &ServiceVersion, is_undone: bool) -> Result<()> {
@@ -112,24 +151,5 @@ impl Records {
         let needed: Result<BTreeSet<_>> =
             unfinished.chain(finished).map(|(_, record)| Ok(record.model()?.image)).collect();
         images::remove_unused(service, &mut self.saved, &needed?).await
-    }
-
-    /// Forgets an unfinished release of which no container is left, as after a `docker compose up` of a third version.
-    pub(super) async fn forget_superseded(
-        &mut self,
-        service: &Service<'_>,
-        existing: &[Container],
-    ) -> Result<()> {
-        let Some(Unfinished { previous, image, .. }) = self.unfinished.get() else { return Ok(()) };
-        for container in existing {
-            // A build may have dropped the image, without which the version is unknown.
-            let version = service.version_of(container).await.ok();
-            let is_new =
-                container.image == *image && version.is_none_or(|version| version == previous.replaced_by);
-            if is_new || previous.describes(container) {
-                return Ok(());
-            }
-        }
-        self.unfinished.set(None)
     }
 }

@@ -14,10 +14,12 @@ use crate::Result;
 use crate::containers::container::Container;
 use crate::containers::labels;
 use crate::containers::release::docker::host::decode;
+use crate::containers::release::docker::service::{Service, are_alike};
 use crate::containers::release::project::definition::Order;
 use crate::containers::release::project::graph::Project;
-use crate::containers::release::project::service::{Service, are_alike};
 
+/// The version of containers that tell none, such as those without labels.
+pub(crate) const UNKNOWN_VERSION: &str = "original";
 const TEMPORARY_SUFFIX: &str = "-kenger-restoring";
 /// See [`Container::is_replacement`].
 const REPLACE_LABEL: &str = "com.docker.compose.replace";
@@ -49,28 +51,22 @@ pub(crate) struct Previous {
 }
 
 impl Previous {
-    /// `containers` must not be empty. They will be created from `image`.
-    pub(crate) async fn read(
-        service: &Service<'_>,
-        containers: &[Container],
-        image: &str,
-        version: ServiceVersion,
-    ) -> Result<Self> {
-        let mut others: Vec<Value> = service.host.inspect(containers.iter().map(Container::id)).await?;
-        for inspected in &mut others {
+    /// `replicas` has the engine's descriptions, and must not be empty. They will be created from `image`.
+    pub(crate) fn new(mut replicas: Vec<Value>, image: &str, version: ServiceVersion) -> Self {
+        for inspected in &mut replicas {
             inspected["Image"] = json!(image);
         }
-        Ok(Self {
+        Self {
             replaced_by: version.clone(),
             version,
-            inspected: others.remove(0),
-            others,
+            inspected: replicas.remove(0),
+            others: replicas,
             order: None,
             has_own_files: false,
             was_crashing: false,
             companions: BTreeMap::new(),
             one_shots: Vec::new(),
-        })
+        }
     }
 
     pub(crate) fn model(&self) -> Result<Container> {
@@ -98,13 +94,13 @@ impl Previous {
         container.is_in(&recorded) || recorded.iter().any(|model| are_alike(container, model))
     }
 
-    /// Creates `count` containers beside the `existing` ones, and starts none.
+    /// Creates `count` containers beside the `existing` ones, and returns them.
     pub(crate) async fn create_beside(
         &self,
         service: &Service<'_>,
         existing: &[Container],
         count: usize,
-    ) -> Result<()> {
+    ) -> Result<Vec<Container>> {
         let highest = existing.iter().map(Container::number).max().unwrap_or_default();
         let mut recorded = self.containers()?;
         let in_use = Vec::from_iter(existing.iter().flat_map(|other| &other.mounts).map(|mount| &mount.name));
@@ -117,7 +113,7 @@ impl Previous {
             self.create(service, &service.replica_name(number), number, &Vec::from_iter(recorded.get(index)))
                 .await?;
         }
-        Ok(())
+        Ok(service.containers().await?.into_iter().filter(|container| !container.is_in(existing)).collect())
     }
 
     /// Puts the recorded containers in the place of the service's other ones, and starts none.

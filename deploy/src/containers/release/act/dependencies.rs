@@ -1,0 +1,141 @@
+//! Runs the jobs, and starts the servers that a version needs. A job has no timeout and is never killed, because it may be migrating.
+//!
+//! The problem of each failure is a whole clause, such as `migrate exited with code 1`.
+
+use std::slice;
+
+use tokio::time::{Instant, sleep};
+
+use super::attempt::Attempt;
+use super::companions;
+use super::judging::crash_loop::{CrashLoop, Outcome};
+use super::judging::failure::{Failure, exit_of};
+use super::judging::readiness::recovery_timeout;
+use crate::containers::container::{Container, HealthStatus};
+use crate::containers::release::docker::host::POLL_INTERVAL;
+use crate::containers::release::docker::service::Service;
+use crate::containers::release::plan::step::{Action, JOB_RESTARTS_MAX, Need};
+use crate::process::terminal::{say, warn};
+use crate::{CommandError, Result};
+
+pub(super) async fn await_earlier_jobs(attempt: &mut Attempt<'_>, containers: &[String]) -> Result<()> {
+    for name in containers {
+        say(&format!("waiting for the job {name}; to end it: docker stop {name}"));
+    }
+
+    attempt.earlier_jobs = attempt.seen.named(containers);
+    while !attempt.service().refresh(&attempt.earlier_jobs).await?.iter().all(has_ended) {
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+pub(super) async fn create(service: &Service<'_>, Need { name, dependency, action }: &Need) -> Result<()> {
+    let keep = (*action == Action::Start).then_some("--no-recreate");
+    match service.create_containers(name, keep.as_slice()).await {
+        Err(error) if dependency.is_required() => Err(CommandError::RolloutFailed(format!(
+            "cannot create a container of {name}: {}",
+            error.describe().0
+        ))),
+        _ => Ok(()),
+    }
+}
+
+pub(super) async fn start(attempt: &mut Attempt<'_>, need: &Need) -> Result<Option<Failure>> {
+    let service = attempt.service();
+    let name = &need.name;
+    // Compose has replaced those that differ from the file.
+    let earlier = service.refresh(&attempt.earlier_jobs).await?;
+    if earlier.iter().any(|job| job.service() == name && job.state.exit_code == 0) {
+        return Ok(None);
+    }
+
+    if need.action == Action::Launch {
+        attempt.started_one_shots.push(name.clone());
+    }
+    let started = if need.action == Action::Replace {
+        companions::update(service, slice::from_ref(name)).await
+    } else {
+        say(&format!("running {name}"));
+        service.up(name, &["--detach", "--no-recreate"]).await
+    };
+    let failure =
+        started.err().map(|error| Failure::new(format!("{name} did not start: {}", error.describe().0)));
+    Ok(unless_optional(need, failure))
+}
+
+pub(super) async fn await_condition(attempt: &mut Attempt<'_>, need: &Need) -> Result<Option<Failure>> {
+    let failure = match need.dependency.is_job() {
+        true => await_success(attempt.service(), &need.name).await?,
+        false => await_health(attempt, need).await?,
+    };
+    let failure = unless_optional(need, failure);
+
+    let still_runs =
+        |failure: &Failure| !failure.has_ended && failure.culprit.as_ref().is_some_and(Container::is_running);
+    attempt.has_late_dependency = need.action == Action::Replace && failure.as_ref().is_some_and(still_runs);
+    Ok(failure)
+}
+
+async fn await_success(service: &Service<'_>, name: &str) -> Result<Option<Failure>> {
+    loop {
+        let containers = service.containers_of(name).await?;
+        if let Some(failed) = containers.iter().find(|job| has_ended(job) && job.has_failed()) {
+            if failed.is_active() {
+                service.apply("stop", slice::from_ref(failed)).await?;
+            }
+            return Ok(Some(Failure::of(failed, format!("{name} {}", exit_of(failed)))));
+        }
+        if containers.iter().all(has_ended) {
+            return Ok(None);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// A companion may be migrating, so it can run unhealthy for a while.
+async fn await_health(attempt: &Attempt<'_>, Need { name, action, .. }: &Need) -> Result<Option<Failure>> {
+    let service = attempt.service();
+    let is_companion = *action == Action::Replace;
+    let deadline = Instant::now() + recovery_timeout(attempt.session);
+    let mut crash_loop = CrashLoop::new(attempt.patience());
+    loop {
+        let containers = service.containers_of(name).await?;
+        let is_down =
+            |server: &Container| has_ended(server) || server.state.health.status == HealthStatus::Unhealthy;
+        if !containers
+            .iter()
+            .any(|server| is_down(server) || server.state.health.status == HealthStatus::Starting)
+        {
+            return Ok(None);
+        }
+
+        crash_loop.observe(&containers);
+        let mut is_patient = is_companion;
+        if is_companion && Instant::now() >= deadline {
+            match crash_loop.try_to_end(service, &containers).await? {
+                Outcome::Ended(failure) => return Ok(Some(*failure)),
+                Outcome::Undecided => {}
+                Outcome::LeftRunning => is_patient = false,
+            }
+        }
+        if let Some(failed) =
+            containers.iter().find(|server| is_down(server) && !(is_patient && server.is_running()))
+        {
+            return Ok(Some(Failure::of(failed, format!("{name} is unhealthy"))));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn unless_optional(need: &Need, failure: Option<Failure>) -> Option<Failure> {
+    if failure.is_some() && !need.dependency.is_required() {
+        warn(&format!("the optional dependency {} has failed", need.name));
+        return None;
+    }
+    failure
+}
+
+fn has_ended(container: &Container) -> bool {
+    !container.is_active() || (!container.is_running() && container.restart_count >= JOB_RESTARTS_MAX)
+}

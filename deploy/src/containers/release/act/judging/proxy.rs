@@ -1,0 +1,109 @@
+//! Finds out why a labelled proxy reaches no server: its upstream has ended, or has moved.
+
+use tokio::time::{Instant, sleep};
+
+use super::crash_loop::{CrashLoop, Outcome, Patience};
+use super::failure::{Failure, exit_of};
+use super::readiness::{CRASH_LOOP_RESTARTS, recovery_timeout};
+use super::{checks, crashes};
+use crate::Result;
+use crate::containers::container::Container;
+use crate::containers::release::docker::host::POLL_INTERVAL;
+use crate::containers::release::docker::service::Service;
+use crate::containers::release::session::Session;
+
+/// Returns the failure of one of the `dependencies` that has exited for good, if the `front` serves nothing without it.
+pub(crate) async fn find_end(
+    session: &Session<'_>,
+    front: &Container,
+    dependencies: &[String],
+    patience: Patience,
+) -> Result<Option<Failure>> {
+    let service = &session.service;
+    if find_crashing(service, dependencies).await?.is_empty()
+        || !checks::lacks_upstream(session, front).await?
+    {
+        return Ok(None);
+    }
+
+    // Its `restart` policy gets as many tries as that of a labelled container.
+    let deadline = Instant::now() + recovery_timeout(session);
+    let mut crash_loop = CrashLoop::new(patience);
+    loop {
+        let crashing = find_crashing(service, dependencies).await?;
+        if let Some([ended, ..]) = crashing.iter().find(|all| all.iter().all(has_ended)).map(Vec::as_slice) {
+            let problem = format!("failed: its back end {} {}", ended.name(), exit_of(ended));
+            return Ok(Some(Failure { has_ended: true, ..Failure::of(ended, problem) }));
+        }
+
+        let Some(first) = crashing.first() else { return Ok(None) };
+        crash_loop.observe(&crashing.concat());
+        if Instant::now() >= deadline {
+            match crash_loop.try_to_end(service, first).await? {
+                Outcome::Ended(ended) => {
+                    return Ok(Some(Failure {
+                        problem: format!("failed: its back end {}", ended.problem),
+                        ..*ended
+                    }));
+                }
+                Outcome::Undecided => {}
+                Outcome::LeftRunning => return Ok(None),
+            }
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns one of the `dependencies` that has recovered from a restart, if the `front` does not reach it. A restart can change its
+/// address, which nginx resolves only at its own start.
+pub(crate) async fn find_moved(
+    session: &Session<'_>,
+    front: &Container,
+    dependencies: &[String],
+) -> Result<Option<Container>> {
+    let service = &session.service;
+    let mut restarted = service.containers_of_all(dependencies).await?;
+    restarted.retain(|dependency| dependency.is_running() && dependency.started_at() > front.started_at());
+    if restarted.is_empty() || !checks::lacks_upstream(session, front).await? {
+        return Ok(None);
+    }
+
+    for dependency in restarted {
+        if recovers(service, &dependency).await? {
+            return Ok(Some(dependency));
+        }
+    }
+    Ok(None)
+}
+
+/// Waits until the container's run has ended, or has lasted too long to count as crashing.
+async fn recovers(service: &Service<'_>, container: &Container) -> Result<bool> {
+    while crashes::is_crashing(service, container).await {
+        sleep(POLL_INTERVAL).await;
+        let is_same_run = |now: &Container| now.is_running() && now.restart_count == container.restart_count;
+        if !service.refresh(std::slice::from_ref(container)).await?.iter().any(is_same_run) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns the containers of each service whose replicas are all down or crashing.
+async fn find_crashing(service: &Service<'_>, names: &[String]) -> Result<Vec<Vec<Container>>> {
+    let mut found = Vec::new();
+    for name in names {
+        let containers = service.containers_of(name).await?;
+        let mut are_crashing = !containers.is_empty();
+        for container in &containers {
+            are_crashing &= container.has_failed() || crashes::is_crashing(service, container).await;
+        }
+        if are_crashing {
+            found.push(containers);
+        }
+    }
+    Ok(found)
+}
+
+fn has_ended(container: &Container) -> bool {
+    container.has_failed() && (!container.is_active() || container.restart_count >= CRASH_LOOP_RESTARTS)
+}

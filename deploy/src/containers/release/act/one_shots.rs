@@ -1,0 +1,133 @@
+//! Starts and awaits the one-shots, such as a migration on which nothing depends. Their failure is only a warning.
+
+use tokio::time::{Instant, sleep};
+
+use super::attempt::Attempt;
+use super::companions;
+use super::judging::crashes;
+use super::judging::reaction::Progress;
+use super::traffic::drain;
+use crate::Result;
+use crate::containers::container::Container;
+use crate::containers::release::docker::host::POLL_INTERVAL;
+use crate::containers::release::docker::service::names;
+use crate::containers::release::plan::step::JOB_RESTARTS_MAX;
+use crate::process::terminal::{remark, say, warn};
+
+pub(super) async fn start(attempt: &mut Attempt<'_>, services: &[String]) -> Result<()> {
+    attempt.started_one_shots.extend_from_slice(services);
+    if let Err(error) = companions::update(attempt.service(), services).await {
+        warn(&format!("{} did not start: {}", services.join(", "), error.describe().0));
+    }
+    if attempt.progress == Progress::Ready {
+        attempt.late_one_shots = find_late(attempt, &[]).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn started(attempt: &Attempt<'_>) -> Result<Vec<Container>> {
+    attempt.service().containers_of_all(&attempt.started_one_shots).await
+}
+
+pub(super) async fn are_migrating(attempt: &Attempt<'_>) -> Result<bool> {
+    Ok(started(attempt).await?.iter().any(may_be_migrating))
+}
+
+/// Returns those that have come too late for the version's first visitors, or for one of the servers that are `down`.
+pub(super) async fn find_late(attempt: &Attempt<'_>, down: &[Container]) -> Result<Vec<Container>> {
+    let mut late = started(attempt).await?;
+    late.retain(|one_shot| one_shot.is_in(&attempt.late_one_shots) || is_late(one_shot, down));
+    Ok(late)
+}
+
+pub(super) async fn await_before_canary(attempt: &mut Attempt<'_>, services: &[String]) -> Result<()> {
+    let mut running = attempt.service().containers_of_all(services).await?;
+    running.retain(may_be_migrating);
+    if !running.is_empty() {
+        say(&format!("the canary gets no requests until {} has ended", names(&running)));
+    }
+    await_end(attempt, &running).await
+}
+
+/// Returns early once the command's time for one-shots is used up.
+pub(super) async fn await_end(attempt: &mut Attempt<'_>, one_shots: &[Container]) -> Result<()> {
+    let deadline = Instant::now() + attempt.time_for_one_shots;
+    while let Some(running) = attempt.service().refresh(one_shots).await?.into_iter().find(may_be_migrating) {
+        if Instant::now() >= deadline {
+            warn(&format!("{} has not ended, and may be a worker, so the release continues", running.name()));
+            break;
+        }
+        if attempt.is_shielded {
+            // A canary that has restarted registers without its drain.
+            drain::begin(
+                &attempt.session.registry.client,
+                &attempt.session.partition_nodes(&attempt.new).await?.0,
+            )
+            .await?;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    attempt.time_for_one_shots = deadline.saturating_duration_since(Instant::now());
+    Ok(())
+}
+
+/// Names those that may be why the new version has failed.
+pub(super) async fn name_suspects(attempt: &Attempt<'_>) -> Result<()> {
+    for container in started(attempt).await? {
+        if let Some(problem) = problem(&container) {
+            remark(&attempt.service().last_log_lines(&container).await);
+            warn(&format!("{problem}, which may be the cause. The next release runs it again"));
+        } else if container.is_active() {
+            warn(&format!(
+                "{} is still running, and may be migrating; let it end before you release again or roll back. If the new \
+                 version needs it, depend on it with `condition: service_completed_successfully`",
+                container.name()
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Says how a one-shot has failed. With `restart: on-failure`, it may be running again.
+pub(super) fn problem(one_shot: &Container) -> Option<String> {
+    let is_retrying = one_shot.is_active() && one_shot.restart_count > 0;
+    let retry = is_retrying.then(|| format!("{} has failed and was restarted", one_shot.name()));
+    crashes::failure_of(one_shot).map(|failure| failure.problem).or(retry)
+}
+
+/// One that is restarted after each failure never exits, but counts as ended when a job would.
+fn may_be_migrating(one_shot: &Container) -> bool {
+    one_shot.is_active() && one_shot.restart_count < JOB_RESTARTS_MAX
+}
+
+/// Returns true if a one-shot still runs, or has succeeded after the start of a server that is `down`.
+fn is_late(one_shot: &Container, down: &[Container]) -> bool {
+    let has_missed_it = |server: &Container| server.started_at() < one_shot.finished_at();
+    may_be_migrating(one_shot)
+        || (!one_shot.is_active() && !one_shot.has_failed() && down.iter().any(has_missed_it))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_start_is_repeated_only_if_it_has_overlapped_a_migration_that_can_succeed() {
+        let failed = [from_value(json!({"State": {"StartedAt": "2027-01-01T00:00:05.5Z"}})).unwrap()];
+        for (status, code, restarts, finished, expected) in [
+            ("running", 0, 0, "00", true),
+            ("restarting", 1, 2, "04", true),
+            ("restarting", 1, 10, "06", false),
+            ("running", 0, 10, "06", false),
+            ("exited", 0, 0, "05.51", true),
+            ("exited", 0, 0, "05", false),
+            ("exited", 1, 0, "06", false),
+        ] {
+            let state = json!({"Status": status, "ExitCode": code, "FinishedAt": format!("2027-01-01T00:00:{finished}Z")});
+            let one_shot = from_value(json!({"State": state, "RestartCount": restarts})).unwrap();
+            assert_eq!(is_late(&one_shot, &failed), expected, "{state}");
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! An [`Attempt`] as the driver's [`Backend`]: each phase performs its steps of the plan.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kenger_types::{Host, Node};
+use tokio_util::sync::CancellationToken;
+
+use super::attempt::Attempt;
+use super::judging::failure::Failure;
+use super::judging::reaction::{Progress, Reaction, react};
+use super::judging::readiness::{Restarts, Startup};
+use super::{neighbors, one_shots, recording, report, steps, way_back};
+use crate::containers::container::Container;
+use crate::containers::release::docker::host::POLL_INTERVAL;
+use crate::containers::release::docker::service::names;
+use crate::containers::release::plan::{Caution, Change, DATA_WARNING};
+use crate::containers::release::session::is_node_of;
+use crate::containers::{labels, metadata};
+use crate::driver::{Backend, Candidate, Tool};
+use crate::process::terminal::{say, warn};
+use crate::{CommandError, Result};
+
+impl Backend for Attempt<'_> {
+    type Failure = Failure;
+
+    const TOOL: Tool = Tool::Release;
+    const WATCH_INTERVAL: Duration = POLL_INTERVAL;
+
+    fn names_machine(node: &Node) -> bool {
+        node.metadata.get(metadata::AGENT).is_some() && node.host.address().is_some()
+    }
+
+    fn candidate(&self) -> Candidate {
+        let change = &self.plan.change;
+        let way_forward = "The old version did not come back, and may not work with this data. Go forward: fix the new \
+                           version, and release it";
+        Candidate {
+            version: change.version.clone(),
+            is_new: change.needs_start,
+            was_complete: change.is_idle(),
+            uses_registry: labels::has_any(&self.model.config.labels),
+            // Labels say that. A suggested route could bypass the password of a proxy, or of a route that the agent withholds.
+            expects_route: false,
+            rollback_command: self.rollback_command(),
+            way_forward: (self.plan.caution != Caution::None).then(|| way_forward.to_owned()),
+        }
+    }
+
+    fn detached(&self) -> CommandError {
+        interrupted()
+    }
+
+    async fn install(&mut self) -> Result<()> {
+        recording::secure_way_back(self).await
+    }
+
+    async fn make_room(&mut self) -> Result<()> {
+        let steps = &self.plan.steps.make_room;
+        if !steps.is_empty() {
+            self.service().host.defer_signals().await?;
+        }
+        steps::run(self, steps).await.map(drop)
+    }
+
+    async fn run_jobs(&mut self, _: &CancellationToken) -> Result<Option<Failure>> {
+        self.progress = Progress::Starting;
+        let failure = steps::run(self, &self.plan.steps.jobs).await?;
+        Ok(failure.map(|failure| Failure {
+            problem: format!("was not started, because {}", failure.problem),
+            ..failure
+        }))
+    }
+
+    async fn start(&mut self) -> Result<Option<Failure>> {
+        self.progress = Progress::Starting;
+        steps::run(self, &self.plan.steps.start).await
+    }
+
+    async fn await_ready(&mut self, _: &BTreeSet<Host>) -> Result<Option<Failure>> {
+        let failure = steps::run(self, &self.plan.steps.await_ready).await?;
+        if failure.as_ref().is_some_and(|failure| failure.has_ended) {
+            self.progress = Progress::Ended;
+        }
+        Ok(failure)
+    }
+
+    async fn find_crash(&self) -> Result<Option<Failure>> {
+        let startup = Startup { restarts: Restarts::None, ..self.startup() };
+        Ok(startup.find_exits().await?.into_iter().next())
+    }
+
+    async fn leave_paused(&self) -> Result<()> {
+        say("Once the rollout has ended, run this command here again to remove the losing containers");
+        Ok(())
+    }
+
+    async fn confirm(&mut self) -> Result<()> {
+        recording::note_victory(self).await
+    }
+
+    async fn clean_up(&mut self, _: &BTreeSet<Host>) -> Result<()> {
+        let result = steps::run(self, &self.plan.steps.clean_up).await;
+        // A step has failed after the addresses that they know have gone.
+        if self.has_paused_dependants() {
+            neighbors::restart_dependants(self).await;
+        }
+        // The old containers are gone by now, so the operator decides.
+        if let Some(failure) = result? {
+            failure.show_log(self.service()).await;
+            return Err(CommandError::Unconfirmed(format!(
+                "{} has won, but {}; if that is intended, add --now\nRelease a fixed version. To go back: {}",
+                self.plan.change.version,
+                failure.problem,
+                self.rollback_command()
+            )));
+        }
+
+        recording::note_end(self).await?;
+        if let Err(error) = report::name_what_is_left(self).await {
+            warn(&error.describe().0);
+        }
+        Ok(())
+    }
+
+    async fn failure(&self, problem: &str) -> Failure {
+        Failure { culprit: self.new.first().cloned(), ..Failure::new(problem.to_owned()) }
+    }
+
+    async fn explain(&self, failure: &Failure) -> CommandError {
+        failure.show_log(self.service()).await;
+        if let Err(error) = one_shots::name_suspects(self).await {
+            warn(&error.describe().0);
+        }
+
+        let Change { namespace, version, .. } = &self.plan.change;
+        let data = match self.progress != Progress::Untouched && self.plan.has_data {
+            true => format!("\n{DATA_WARNING}"),
+            false => String::new(),
+        };
+        CommandError::RolloutFailed(format!("{namespace} {version} {}{data}", failure.problem))
+    }
+
+    async fn must_keep_running(&mut self) -> Result<Option<String>> {
+        let is_active = self.has_late_dependency
+            || self.service().refresh(&self.new).await?.iter().any(Container::is_active);
+        self.progress = match (self.progress, is_active) {
+            (Progress::Untouched, true) => Progress::Starting,
+            (Progress::Starting | Progress::Ready, false) => Progress::Ended,
+            (known, _) => known,
+        };
+
+        let late = self.plan.steps.late_companions();
+        let advice = match (react(self.plan.change.order, self.plan.caution, self.progress), self.progress) {
+            (Reaction::GoBack, _) => return Ok(None),
+            (Reaction::KeepRunning, Progress::Starting) if !late.is_empty() => &format!(
+                "It keeps running. Run this command again to wait for it, and to update {}",
+                late.join(", ")
+            ),
+            (Reaction::KeepRunning, Progress::Starting) => {
+                "It keeps running. Run this command again to wait for it"
+            }
+            (Reaction::KeepRunning, _) => {
+                "It keeps running, because the old version may not work with its data. Release a fixed version"
+            }
+            (Reaction::StayDown, _) => {
+                "Nothing serves, because the file says `failure_action: pause`. Release a fixed version"
+            }
+        };
+        Ok(Some(format!("{advice}. {}", way_back::advice(self))))
+    }
+
+    async fn begin_withdrawal(&mut self) -> Result<()> {
+        way_back::stop_new(self).await
+    }
+
+    fn is_leftover(&self, node: &Node) -> bool {
+        self.new.iter().any(|container| is_node_of(node, container))
+    }
+
+    async fn finish_withdrawal(&mut self) -> Result<()> {
+        if !way_back::take(self).await? && !self.new.is_empty() {
+            warn(&format!("keeping {}, because no other container serves", names(&self.new)));
+        } else if !self.is_rollback() {
+            self.records.unfinished.set(None)?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn interrupted() -> CommandError {
+    CommandError::Unconfirmed(
+        "interrupted; jobs, containers and a rollout keep running until you run this command again"
+            .to_owned(),
+    )
+}

@@ -1,0 +1,249 @@
+//! What the operator should know beside the steps: what a plan costs, what it leaves behind, and what it cannot know yet.
+
+use kenger_types::text;
+
+use super::situation::{Generations, Situation};
+use crate::containers::release::plan::role::{Guess, Part, Reason, Role};
+use crate::containers::release::plan::step::{Need, Step};
+use crate::containers::release::plan::{Change, DATA_WARNING, Goal, Note, Origin, Plan, WayBack};
+use crate::containers::release::project::definition::Order;
+use crate::containers::release::snapshot::{Instance, Lack, Replaced};
+
+pub(super) fn of_release(
+    situation: &Situation<'_>,
+    plan: &Plan,
+    generations: &Generations<'_>,
+    changed_sidecar: Option<&str>,
+) -> Vec<Note> {
+    let Situation { project, service, definition, .. } = situation;
+    let change = &plan.change;
+    let mut notes = Vec::new();
+    if let Some(sidecar) = changed_sidecar {
+        notes.push(Note::Plain(format!(
+            "the sidecar {sidecar} has changed, so {service} is replaced with it"
+        )));
+    }
+    if change.needs_start && !plan.options.is_immediate && generations.old_ones_have(&change.version) {
+        notes.push(Note::Plain("the version is unchanged, so there is no rollout".to_owned()));
+    }
+    notes.extend(about_replicas(situation, change));
+    notes.extend(circular_jobs(situation, plan));
+    notes.extend(waits_for_dependencies(situation, plan));
+    notes.extend(outdated_services(situation, plan));
+    notes.extend(missing_migrations(situation, plan));
+
+    if change.order == Order::StartFirst {
+        notes.extend(generations.old.iter().copied().flat_map(abandoned_volumes));
+    }
+    if let Some(addition) = project.addition(definition).filter(|_| !matches!(plan.way_back, WayBack::None)) {
+        notes.push(Note::Warning(format!(
+            "once this release has succeeded, --rollback cannot restore {addition}; to go back, release the old file"
+        )));
+    }
+    if situation.request.dry_run {
+        notes.extend(unknowns(situation, plan));
+    }
+    notes
+}
+
+pub(super) fn of_rollback(
+    situation: &Situation<'_>,
+    plan: &Plan,
+    generations: &Generations<'_>,
+    target: &Replaced,
+) -> Vec<Note> {
+    let Situation { request, snapshot, project, service, .. } = situation;
+    if plan.change.is_idle() && !matches!(plan.goal, Goal::Rollback(Origin::UnfinishedRelease)) {
+        return vec![Note::Plain(format!(
+            "--rollback goes no further back. For another version, name it in the file and run `{}`",
+            request.compose.release_line(&[service, "--again"])
+        ))];
+    }
+
+    let is_newer = |container: &Instance| {
+        let image = &container.template.image;
+        let is_like = |undone: &&Instance| {
+            (*image == undone.template.image && *image != target.template.image)
+                || container.created_ms > undone.created_ms
+        };
+        container.is_active() && generations.old.iter().any(is_like)
+    };
+    let newer = plan.parts.iter().filter(|(name, part)| {
+        part.role == Role::LeftAlone
+            && project.share_code(name, service)
+            && (target.one_shots.contains(name) || snapshot.containers_of(name).into_iter().any(is_newer))
+    });
+    let newer = Vec::from_iter(newer.map(|(name, _)| name.as_str())).join(", ");
+
+    let mut notes = waits_for_dependencies(situation, plan);
+    if !newer.is_empty() {
+        notes.push(Note::Warning(format!("these services stay on the newer version: {newer}")));
+    }
+    notes.extend(plan.has_data.then(|| Note::Warning(DATA_WARNING.to_owned())));
+    notes
+}
+
+/// Someone may have scaled the service with `--scale`, which the file does not show.
+fn about_replicas(
+    Situation { request, service, definition, .. }: &Situation<'_>,
+    change: &Change,
+) -> Option<Note> {
+    let wanted = definition.replicas();
+    if change.replicas > wanted {
+        return Some(Note::Plain(format!(
+            "{service} keeps its {} replicas, because a release removes none. To get the file's {wanted}, run afterwards: {}",
+            change.replicas,
+            request.compose.compose_line(&["up", "-d", "--no-deps", "--no-recreate", service])
+        )));
+    }
+    change.is_idle().then(|| {
+        Note::Plain(format!(
+            "nothing has changed in {service}; for a new image under the same tag, run `docker compose build` or `docker compose pull` first"
+        ))
+    })
+}
+
+/// Compose would reject the line that makes these one-shots jobs.
+fn circular_jobs(Situation { project, service, .. }: &Situation<'_>, plan: &Plan) -> Vec<Note> {
+    let circular = plan.parts.iter().filter(|(name, part)| {
+        matches!(part, Part { role: Role::OneShot, reason: Reason::Guess(_), .. })
+            && project.depends_on(name, service)
+    });
+    circular
+        .map(|(name, _)| Note::Plain(format!("To become a job, {name} must no longer depend on {service}")))
+        .collect()
+}
+
+/// The file does not tell a back end from a worker that is only listed in a `depends_on`.
+fn waits_for_dependencies(Situation { snapshot, service, .. }: &Situation<'_>, plan: &Plan) -> Vec<Note> {
+    let stopped = plan.steps.before_verdict().flat_map(|step| match step {
+        Step::StopCompanions(names) | Step::RestoreDependencies(names) => names.as_slice(),
+        _ => &[],
+    });
+    let note = |name: &String| {
+        plan.parts.get(name).filter(|part| part.role == Role::Dependency)?;
+        let active = snapshot.containers_of(name).into_iter().filter(|container| container.is_active());
+        Some(Note::Plain(format!(
+            "Requests also wait while {name} stops, for up to {}. If {service} can respond without it, remove it from depends_on \
+             to avoid that",
+            text::age(active.map(|container| container.stop_seconds).max()?)
+        )))
+    };
+    stopped.filter_map(note).collect()
+}
+
+/// Unlike `docker compose up`, an overlap cannot hand these over, because both containers run.
+fn abandoned_volumes(old: &Instance) -> impl Iterator<Item = Note> {
+    old.template.anonymous_volumes.iter().map(|(path, volume)| {
+        Note::Warning(format!(
+            "the new containers do not get {path} of {}; its data stays in the volume {volume}",
+            old.name
+        ))
+    })
+}
+
+#[derive(Default)]
+struct Group<'a> {
+    /// Those that the operator may want to update.
+    names: Vec<&'a str>,
+    descriptions: Vec<String>,
+}
+
+/// Names the services that `docker compose up` would replace or create, but this release does not. Each kind gets one line.
+fn outdated_services(situation: &Situation<'_>, plan: &Plan) -> Vec<Note> {
+    let flags = &situation.request.compose;
+    let [mut own, mut labelled, mut foreign] = <[Group<'_>; 3]>::default();
+    for (name, part) in &plan.parts {
+        let Some(difference) = difference(situation, name, *part) else { continue };
+        let group = match part.reason {
+            Reason::Labelled => &mut labelled,
+            _ if situation.project.share_code(name, situation.service) => &mut own,
+            _ => &mut foreign,
+        };
+        // The command would start what an operator has stopped, and kill an import.
+        if !matches!(
+            part.reason,
+            Reason::Stopped | Reason::Guess(Guess::WasStopped) | Reason::InactiveProfile
+        ) {
+            group.names.push(name);
+        }
+        group.descriptions.push(format!("{name} ({difference})"));
+    }
+
+    let update = |group: &Group<'_>| {
+        let command = flags.compose_line(&[&["up", "-d", "--no-deps"], group.names.as_slice()].concat());
+        let advice = if group.names.is_empty() { String::new() } else { format!(". To update: {command}") };
+        format!("{}{advice}", group.descriptions.join(", "))
+    };
+    let mut notes = Vec::new();
+    if !labelled.names.is_empty() {
+        let commands = Vec::from_iter(labelled.names.iter().map(|name| flags.release_line(&[name])));
+        notes.push(Note::Plain(format!(
+            "released separately: {}. To update: {}",
+            labelled.descriptions.join(", "),
+            commands.join(" && ")
+        )));
+    }
+    if !foreign.names.is_empty() {
+        notes.push(Note::Plain(format!("not part of this release: {}", update(&foreign))));
+    }
+    if !own.descriptions.is_empty() {
+        notes.push(Note::Warning(format!("parts of the application stay as they are: {}", update(&own))));
+    }
+    notes
+}
+
+/// Says how the file will still differ from a service's containers, if it will.
+fn difference(situation: &Situation<'_>, name: &str, part: Part) -> Option<&'static str> {
+    let Situation { snapshot, project, .. } = situation;
+    match snapshot.containers_of(name).first() {
+        _ if part.changes => None,
+        None if part.reason == Reason::NeededAndDown || project.definition(name).is_inactive => None,
+        None => Some("has no container"),
+        Some(_) if !situation.is_outdated(name) => None,
+        Some(first) if snapshot.image_id_of(name) == Some(&first.template.image) => Some("changed settings"),
+        Some(_) => Some("changed image"),
+    }
+}
+
+/// `docker system prune` removes the exited container that would have shown it.
+fn missing_migrations(situation: &Situation<'_>, plan: &Plan) -> Vec<Note> {
+    let is_missing =
+        |part: &Part| part.reason == Reason::Guess(Guess::HasNoContainer) && !plan.change.is_idle();
+    let note = |name: &str| {
+        Note::Warning(format!(
+            "{name} may be a migration, and does not run. If the new version needs it, make it a job, or run `{}`",
+            situation.request.compose.compose_line(&["up", "-d", "--no-deps", name])
+        ))
+    };
+    plan.parts.iter().filter(|(_, part)| is_missing(part)).map(|(name, _)| note(name)).collect()
+}
+
+/// For a dry run. A release gets what it lacks instead.
+fn unknowns(Situation { snapshot, project, service, .. }: &Situation<'_>, plan: &Plan) -> Vec<Note> {
+    let version = "the version, and whether the release accepts it";
+    let own = snapshot.sample.lacks.iter().map(|lack| match lack {
+        Lack::Image(image) => format!(
+            "Unknown without a pull or build of {image}: {version}. This plan assumes a new image without a new VOLUME"
+        ),
+        Lack::Network => format!("Unknown until Compose has created the networks: {version}"),
+        Lack::Mount(source) => format!("Unknown until Compose has mounted {source}: {version}"),
+    });
+    let others = plan.preparation.fetches.iter().map(|name| {
+        format!(
+            "Unknown without a pull or build of {}: whether {name} changes. This plan assumes so",
+            project.image_of(name)
+        )
+    });
+    let jobs = plan.steps.setup.iter().filter_map(|step| {
+        let Step::CreateDependency(Need { name, .. }) = step else { return None };
+        let image = project.image_of(name);
+        (snapshot.image_id_of(name).is_none() && image != project.image_of(service))
+            .then(|| format!("Unknown without a pull or build of {image}: whether {name} can start"))
+    });
+    let rival = snapshot.namespace.active_rollout().filter(|_| snapshot.sample.template.version.is_none());
+    let rival = rival.map(|rival| {
+        format!("The rollout of {} has not ended, so another version may need --replace", rival.to)
+    });
+    own.chain(rival).chain(others).chain(jobs).map(Note::Plain).collect()
+}

@@ -1,0 +1,164 @@
+//! Rejects a release before it changes anything.
+
+use kenger_types::rollout::RolloutState;
+
+use super::scope::Scope;
+use super::situation::{Generations, Situation};
+use crate::containers::labels::Labels;
+use crate::containers::release::plan::Change;
+use crate::containers::release::project::definition::Order;
+use crate::driver::Options;
+use crate::{CommandError, Result};
+
+/// Rejects a file that asks for the impossible, or for which Compose would disturb other services.
+pub(super) fn check_file(situation: &Situation<'_>, scope: &Scope) -> Result<()> {
+    let Situation { snapshot, service, definition, existing, .. } = situation;
+    if definition.pre_start.iter().any(|hook| hook.per_replica) {
+        return Err(CommandError::Usage(
+            "a release runs each pre_start hook once; remove per_replica".to_owned(),
+        ));
+    }
+
+    let sampled = situation.project.with_dependencies(service);
+    if let Some(container) = scope.created().chain(&sampled).find_map(|name| snapshot.disturbed.get(name)) {
+        return Err(CommandError::Conflict(format!(
+            "Compose would stop {container} to recreate a network whose definition has changed; undo that edit, or apply it \
+             with `docker compose up -d` and a short outage"
+        )));
+    }
+
+    if let Some(obstacle) = definition.obstacle().filter(|_| definition.order() == Some(Order::StartFirst)) {
+        return Err(CommandError::Usage(format!(
+            "{service} has `order: start-first`, but cannot run twice with {obstacle}; remove one of the two"
+        )));
+    }
+
+    let namespace = &snapshot.namespace.name;
+    let mut earlier = existing.iter().filter_map(|container| container.template.namespace.as_ref());
+    match earlier.find(|earlier| earlier.as_str() != namespace) {
+        Some(earlier) => Err(CommandError::Conflict(format!(
+            "a release cannot move {service} from the namespace {earlier} to {namespace}; use `docker compose up -d`"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Rejects a replacement that would fail, or take traffic from something without a comparison.
+pub(super) fn check_change(
+    situation: &Situation<'_>,
+    change: &Change,
+    generations: &Generations<'_>,
+) -> Result<()> {
+    let Situation { request, snapshot, .. } = situation;
+    match change.order {
+        Order::StopFirst if may_judge_version(situation) => check_stop_first(situation, change, generations)?,
+        Order::StartFirst if snapshot.sample.lacks.is_none() => {
+            check_start_first(situation, change, generations)?;
+        }
+        _ => {}
+    }
+
+    let is_rival = snapshot.namespace.active_rollout().is_some_and(|active| active.to != change.version);
+    match &snapshot.namespace.rivalry {
+        Some(objection) if is_rival && !request.now && !request.replace => {
+            Err(CommandError::Conflict(objection.clone()))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_stop_first(
+    situation: &Situation<'_>,
+    Change { version, .. }: &Change,
+    generations: &Generations<'_>,
+) -> Result<()> {
+    let Situation { request, snapshot, service, .. } = situation;
+    // The agent would report this only after the old version has stopped.
+    if snapshot.sample.is_isolated {
+        return Err(CommandError::RolloutFailed(format!(
+            "{service} shares no network with the gateway, so nothing was changed; add Kenger's external network, as in \
+             `networks: [default, kenger]`"
+        )));
+    }
+    // A plain `docker compose up` may have brought an undone version back.
+    if request.again || request.now || generations.old.is_empty() || generations.old_ones_have(version) {
+        return Ok(());
+    }
+
+    // Another machine has rolled it back, or release 0.8.
+    let namespace = &snapshot.namespace;
+    let is_undone_elsewhere = namespace.follows_rollback
+        && !namespace.shares.contains(version)
+        && namespace
+            .rollouts
+            .first()
+            .is_some_and(|last| last.from == *version && last.state == RolloutState::Done);
+    match is_undone_elsewhere || snapshot.records.undone.contains(version) {
+        true => Err(CommandError::Conflict(format!(
+            "{version} was undone by --rollback; to release it anyway, add --again"
+        ))),
+        false => Ok(()),
+    }
+}
+
+fn check_start_first(
+    situation: &Situation<'_>,
+    change: &Change,
+    generations: &Generations<'_>,
+) -> Result<()> {
+    let Situation { request, snapshot, project, definition, .. } = situation;
+    let Change { version, namespace, .. } = change;
+    if let Some(addition) = project.addition(definition).filter(|_| change.needs_start)
+        && let Some(halted) = generations.old.iter().find(|container| !container.is_active())
+    {
+        return Err(CommandError::Conflict(format!(
+            "{addition} needs Compose, which would also start the old container {}; start or remove that first",
+            halted.name
+        )));
+    }
+    if request.now {
+        return Ok(());
+    }
+
+    let is_named =
+        matches!(Labels::parse(&definition.labels, &[].into()), Ok(Some(Labels { version: Some(_), .. })));
+    if is_named && generations.old_ones_have(version) {
+        return Err(CommandError::Conflict(format!(
+            "{version} runs already, with another image or configuration; change the label kenger.version, or add --now"
+        )));
+    }
+    if snapshot.namespace.serving.len() > 1 && snapshot.namespace.active_rollout().is_none() {
+        return Err(CommandError::Conflict(format!(
+            "several versions serve {namespace}; choose the stable one with `kengerctl split set`, or add --now"
+        )));
+    }
+    Ok(())
+}
+
+/// Rejects a canary whose rollout would not start. The driver would find out only after containers have been created.
+pub(super) fn check_rollout(
+    situation: &Situation<'_>,
+    Change { version, .. }: &Change,
+    options: Options,
+) -> Result<()> {
+    let namespace = &situation.snapshot.namespace;
+    if options.is_immediate || !may_judge_version(situation) || namespace.shares.contains(version) {
+        return Ok(());
+    }
+
+    if let Some(defeat) = namespace.defeat.as_ref().filter(|_| !options.again) {
+        return Err(CommandError::Conflict(format!("{version} {defeat}; to deploy it anyway, add --again")));
+    }
+    if namespace.lacks_gateway && namespace.is_rivalled(version) && namespace.active_rollout().is_none() {
+        return Err(CommandError::Conflict(format!(
+            "no gateway serves {0}, so a canary cannot be judged; run `kengerctl route set HOST {0}`, or add --now",
+            namespace.name
+        )));
+    }
+    Ok(())
+}
+
+/// A release waits for its sample, which may yet change the order. A dry run gets none, but a label may tell it the version.
+fn may_judge_version(Situation { request, snapshot, .. }: &Situation<'_>) -> bool {
+    snapshot.sample.lacks.is_none() || (request.dry_run && snapshot.sample.template.version.is_some())
+}

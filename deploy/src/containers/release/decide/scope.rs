@@ -1,0 +1,251 @@
+//! Decides which services change with a release or a rollback, which they need, and which depend on them.
+
+use std::collections::BTreeMap;
+
+use kenger_types::ServiceVersion;
+
+use super::roles;
+use super::situation::Situation;
+use crate::containers::release::plan::role::{Companions, Guess, Part, Reason, Role};
+use crate::containers::release::plan::step::{Action, Need};
+use crate::containers::release::plan::{Dependant, PauseLength};
+use crate::containers::release::project::definition::{Definition, Dependency, Order};
+use crate::containers::release::records::LastOneShots;
+use crate::containers::release::snapshot::{Fate, Replaced};
+
+pub(super) struct Scope {
+    pub(super) parts: BTreeMap<String, Part>,
+    pub(super) companions: Companions,
+    /// In the order of their own dependencies.
+    pub(super) needs: Vec<Need>,
+}
+
+impl Scope {
+    /// `is_up_to_date`: the service itself keeps its containers.
+    pub(super) fn of_release(
+        situation: &Situation<'_>,
+        version: &ServiceVersion,
+        is_up_to_date: bool,
+    ) -> Self {
+        let mut parts = BTreeMap::new();
+        for (name, definition) in situation.other_services() {
+            let (role, reason) = roles::of_service(situation, name, definition);
+            let changes = match role {
+                Role::LeftAlone | Role::Sidecar | Role::Job => false,
+                Role::OneShot => runs_again(situation, name, reason, version, is_up_to_date),
+                Role::Worker | Role::Dependency => {
+                    reason == Reason::ChangedWithRelease || (!is_up_to_date && situation.is_outdated(name))
+                }
+            };
+            parts.insert(name.to_owned(), Part { role, reason, changes });
+        }
+
+        let changing = |roles: &[Role]| {
+            let found = parts.iter().filter(|(_, part)| part.changes && roles.contains(&part.role));
+            Vec::from_iter(found.map(|(name, _)| name.clone()))
+        };
+        let mut companions = arrange(situation, changing(&[Role::Worker, Role::Dependency]));
+        if is_up_to_date
+            && situation.unfinished.is_none()
+            && situation.existing.iter().all(|own| own.is_running())
+        {
+            companions.sidecars.clear();
+        }
+        companions.one_shots = without_jobs(situation, &companions, &changing(&[Role::OneShot]));
+
+        let mut scope = Self { parts, companions, needs: Vec::new() };
+        scope.add_sidecars();
+        scope.add_needs(situation);
+        scope
+    }
+
+    /// The roles are those that the release has recorded.
+    pub(super) fn of_rollback(situation: &Situation<'_>, target: &Replaced) -> Self {
+        let mut companions = arrange(situation, target.companions.keys().cloned().collect());
+        companions.one_shots.clone_from(&target.one_shots);
+        let kept = |(name, dependency)| Need { name, dependency, action: Action::Keep };
+        let needs = Vec::from_iter(dependencies(situation, &companions).into_iter().map(kept));
+
+        let mut parts = BTreeMap::new();
+        for (name, _) in situation.other_services() {
+            let has_run = companions.contains(name)
+                || needs.iter().any(|need| need.name == name && need.dependency.is_job());
+            let reason = if has_run { Reason::RanWithRelease } else { Reason::NotInRelease };
+            parts.insert(name.to_owned(), Part { role: Role::LeftAlone, reason, changes: false });
+        }
+        let Companions { dependencies, sidecars, workers, .. } = &companions;
+        for (role, names) in
+            [(Role::Dependency, dependencies), (Role::Sidecar, sidecars), (Role::Worker, workers)]
+        {
+            for name in names {
+                let changes = target.companions.get(name).is_some_and(|fate| *fate != Fate::Lost);
+                let reason = if changes { Reason::ChangedWithRelease } else { Reason::Unrestorable };
+                parts.insert(name.clone(), Part { role, reason, changes });
+            }
+        }
+        Self { parts, companions, needs }
+    }
+
+    /// A sidecar changes with its host, whatever it is otherwise.
+    fn add_sidecars(&mut self) {
+        for name in self.companions.lasting() {
+            if let Some(part) =
+                self.parts.get_mut(&name).filter(|part| !part.changes || part.role == Role::OneShot)
+            {
+                *part = Part { role: Role::Sidecar, reason: Reason::JoinsNamespaces, changes: true };
+            }
+        }
+    }
+
+    fn add_needs(&mut self, situation: &Situation<'_>) {
+        for (name, dependency) in dependencies(situation, &self.companions) {
+            let action = if self.companions.dependencies.contains(&name) {
+                Action::Replace
+            } else if let Some((role, reason, action)) = roles::of_dependency(situation, &name, &dependency) {
+                self.parts.insert(name.clone(), Part { role, reason, changes: action != Action::Start });
+                action
+            } else {
+                self.parts.entry(name.clone()).and_modify(|part| part.changes = false);
+                Action::Keep
+            };
+            self.needs.push(Need { name, dependency, action });
+        }
+    }
+
+    /// Returns the other services for which Compose may create containers.
+    pub(super) fn created(&self) -> impl Iterator<Item = &String> {
+        let created =
+            self.parts.iter().filter(|(_, part)| part.changes || part.reason == Reason::NeededAndDown);
+        created.map(|(name, _)| name)
+    }
+
+    pub(super) fn dependants(&self, situation: &Situation<'_>, order: Order) -> Vec<Dependant> {
+        let Situation { project, snapshot, service, .. } = situation;
+        let has_changed = |name: &String| name == service || self.companions.dependencies.contains(name);
+        let dependant = |(name, definition): (&str, &Definition)| {
+            let container =
+                snapshot.containers_of(name).into_iter().find(|container| container.is_active())?;
+            let namespace = container.template.namespace.clone();
+            let direct = definition.depends_on.get(*service);
+            let pause = match order {
+                _ if namespace.is_none() || !project.depends_on(name, service) => None,
+                _ if direct.is_some_and(|demand| demand.restart) => Some(PauseLength::Whole),
+                Order::StopFirst => Some(PauseLength::Short),
+                Order::StartFirst => None,
+            };
+
+            let stays = !self.companions.contains(name);
+            let is_restarted = stays
+                && definition.depends_on.iter().any(|(needed, demand)| demand.restart && has_changed(needed));
+            let may_keep_address = stays && direct.is_some() && !is_restarted;
+            (pause.is_some() || is_restarted || may_keep_address).then(|| Dependant {
+                name: name.to_owned(),
+                namespace,
+                pause,
+                is_restarted,
+                may_keep_address,
+            })
+        };
+        situation.other_services().filter_map(dependant).collect()
+    }
+
+    /// Returns what the next release must know about the one-shots, because their containers may not show it.
+    pub(super) fn one_shots_record(
+        &self,
+        situation: &Situation<'_>,
+        version: &ServiceVersion,
+    ) -> Option<LastOneShots> {
+        let last = situation.snapshot.records.last_one_shots.as_ref();
+        let names = &self.companions.one_shots;
+        let mut record = match last {
+            // A repeated command may run fewer of them.
+            Some(last) if names.is_empty() || last.version == *version => last.clone(),
+            None if names.is_empty() => return None,
+            _ => LastOneShots::new(version.clone()),
+        };
+
+        record.retain(|name| self.parts.get(name).is_some_and(|part| part.role == Role::OneShot));
+        for name in names {
+            // After a release that has not succeeded, a running container no longer shows the failure.
+            let is_known =
+                last.is_some_and(|last| last.succeeded_ms.is_none() && last.had_failed.contains(name));
+            let containers = situation.snapshot.containers_of(name);
+            let had_failed = containers
+                .iter()
+                .any(|container| container.has_failed() || (is_known && container.is_active()));
+            record.insert(name, situation.project.definition(name).command_line(), had_failed);
+        }
+        Some(record)
+    }
+}
+
+/// A one-shot runs if `docker compose up` would replace it. It also does if its migration may be incomplete, or undone by a restored
+/// backup: it has failed, or an earlier attempt at the version has replaced it.
+fn runs_again(
+    situation: &Situation<'_>,
+    name: &str,
+    reason: Reason,
+    version: &ServiceVersion,
+    is_up_to_date: bool,
+) -> bool {
+    let is_listed = |names: &[String]| names.iter().any(|own| own == name);
+    let containers = situation.snapshot.containers_of(name);
+    let has_failed = containers.iter().any(|container| container.has_failed());
+    let last = situation.snapshot.records.last_one_shots.as_ref();
+    let has_run_for_version = last.is_some_and(|last| last.version == *version && is_listed(&last.names));
+
+    if situation.unfinished.is_some_and(|unfinished| is_listed(&unfinished.one_shots)) {
+        true
+    } else if is_up_to_date {
+        // Only its own repair is released, such as a higher memory limit.
+        has_failed
+            && situation.is_outdated(name)
+            && (has_run_for_version || reason == Reason::Guess(Guess::RanOutOfMemory))
+    } else {
+        let is_retry = has_run_for_version && !situation.existing.iter().any(|own| own.has_version(version));
+        has_failed || is_retry || containers.is_empty() || situation.is_outdated(name)
+    }
+}
+
+/// Sorts the services that keep running into dependencies and workers, and adds all sidecars.
+fn arrange(Situation { project, service, .. }: &Situation<'_>, lasting: Vec<String>) -> Companions {
+    let sidecars = project.sidecars_of(service);
+    let mut others = Vec::new();
+    for name in project.in_start_order(lasting) {
+        if !others.contains(&name) {
+            let family = project.with_sidecars(&name);
+            others.retain(|earlier| !family.contains(earlier));
+            others.extend(family);
+        }
+    }
+    others.retain(|name| name != service && !sidecars.contains(name));
+
+    let needed = others.iter().filter(|name| project.depends_on(service, name));
+    let needed = Vec::from_iter(needed.flat_map(|name| project.with_sidecars(name)));
+    let (dependencies, workers) = others.into_iter().partition(|name| needed.contains(name));
+    Companions { dependencies, sidecars, workers, one_shots: Vec::new() }
+}
+
+/// Returns those of the one-shots that do not run as the job of another service, in the order of their start.
+fn without_jobs(
+    Situation { project, service, .. }: &Situation<'_>,
+    companions: &Companions,
+    one_shots: &[String],
+) -> Vec<String> {
+    let group = [vec![*service], companions.followers()].concat();
+    let is_job = |name: &str| {
+        let mut all = group.iter().copied().chain(one_shots.iter().map(String::as_str));
+        all.any(|other| project.depends_on(other, name))
+            && !group.iter().any(|member| project.depends_on(name, member))
+    };
+    project
+        .in_start_order(one_shots.iter().filter(|name| !companions.contains(name) && !is_job(name)).cloned())
+}
+
+/// Those of the one-shots come first, because another dependency may be waiting for a migration.
+fn dependencies(situation: &Situation<'_>, companions: &Companions) -> Vec<(String, Dependency)> {
+    let one_shots = Vec::from_iter(companions.one_shots.iter().map(String::as_str));
+    situation
+        .project
+        .dependencies_of_all(&[one_shots, vec![situation.service], companions.followers()].concat())
+}

@@ -1,0 +1,154 @@
+//! A snapshot from the point of view of the released service, and the questions that a release and a rollback share.
+
+use kenger_types::ServiceVersion;
+
+use crate::Result;
+use crate::containers::release::plan::WayBack;
+use crate::containers::release::plan::role::Companions;
+use crate::containers::release::project::definition::{Definition, Order};
+use crate::containers::release::project::graph::Project;
+use crate::containers::release::records::previous::UNKNOWN_VERSION;
+use crate::containers::release::request::Request;
+use crate::containers::release::snapshot::{Freshness, Instance, Kind, Replaced, Snapshot, Template, names};
+
+pub(super) struct Situation<'a> {
+    pub(super) request: &'a Request,
+    pub(super) snapshot: &'a Snapshot,
+    pub(super) project: &'a Project,
+    pub(super) service: &'a str,
+    pub(super) definition: Definition,
+    /// The service's containers.
+    pub(super) existing: Vec<&'a Instance>,
+    /// `None` also if no container of that release is left, as after a `docker compose up` of a third version.
+    pub(super) unfinished: Option<&'a Replaced>,
+}
+
+impl<'a> Situation<'a> {
+    pub(super) fn new(request: &'a Request, snapshot: &'a Snapshot) -> Self {
+        let service = request.service.as_str();
+        let project = &snapshot.project;
+        let existing = snapshot.containers_of(service);
+        let unfinished = snapshot.records.unfinished.as_ref().filter(|record| {
+            existing.iter().any(|container| {
+                // A build may have dropped the image, without which the version is unknown.
+                let Template { image, version, .. } = &container.template;
+                let is_new = *image == snapshot.records.unfinished_image
+                    && version.as_ref().is_none_or(|version| *version == record.replaced_by);
+                is_new || record.present.contains(&container.name)
+            })
+        });
+        Self {
+            request,
+            snapshot,
+            project,
+            service,
+            definition: project.definition(service),
+            existing,
+            unfinished,
+        }
+    }
+
+    pub(super) fn other_services(&self) -> impl Iterator<Item = (&'a str, &'a Definition)> {
+        self.project.with_containers().filter(|(name, _)| *name != self.service)
+    }
+
+    /// Returns true if `docker compose up` would replace a container of a service. An image that has yet to arrive counts as new.
+    pub(super) fn is_outdated(&self, name: &str) -> bool {
+        let image = self.snapshot.image_id_of(name);
+        self.snapshot.containers_of(name).iter().any(|container| match container.freshness {
+            Freshness::Outdated => true,
+            Freshness::Current => image.is_none(),
+            Freshness::Unknown => image != Some(&container.template.image),
+        })
+    }
+
+    /// Returns true if a service has containers, and Compose has confirmed that it would keep them.
+    pub(super) fn is_current(&self, name: &str) -> bool {
+        let containers = self.snapshot.containers_of(name);
+        !containers.is_empty()
+            && !self.is_outdated(name)
+            && containers.iter().all(|container| container.freshness == Freshness::Current)
+    }
+
+    /// Returns the scale at which the service runs, also while it has the containers of two versions.
+    pub(super) fn running_replicas(&self) -> Option<usize> {
+        let running = || self.existing.iter().filter(|container| container.is_running());
+        running().map(|one| running().filter(|other| one.is_like(other)).count()).max()
+    }
+
+    pub(super) fn leftovers(&self) -> Vec<String> {
+        names(&Vec::from_iter(
+            self.snapshot.containers.iter().filter(|container| container.kind == Kind::Leftover),
+        ))
+    }
+
+    /// Returns true if a version can reach something that outlasts its containers.
+    pub(super) fn has_data(&self, template: &Template, companions: &Companions) -> bool {
+        !template.writable.is_empty()
+            || self.definition.has_data(self.service)
+            || !companions.one_shots.is_empty()
+            || companions.sidecars.iter().any(|name| self.project.definition(name).has_data(self.service))
+    }
+
+    /// Prefers the `old` containers of the version that is stable, or was before the `target` won. `recorded` is the way back of an
+    /// interrupted or stuck release.
+    pub(super) fn way_back(
+        &self,
+        target: &ServiceVersion,
+        old: &[&Instance],
+        recorded: Option<&Replaced>,
+    ) -> Result<WayBack> {
+        let namespace = &self.snapshot.namespace;
+        let stable = namespace.stable.as_ref();
+        let beaten =
+            namespace.rollouts.iter().find(|rollout| rollout.to == *target).map(|rollout| &rollout.from);
+        let any = old.iter().filter_map(|container| container.template.version.as_ref()).min();
+        let mut candidates = [stable, beaten, any].into_iter().flatten();
+        let first =
+            candidates.find_map(|version| old.iter().find(|container| container.has_version(version)));
+        let Some(first) = first.or(old.first()) else {
+            return Ok(recorded.map_or(WayBack::None, |recorded| WayBack::Recorded(recorded.version.clone())));
+        };
+
+        let chosen = Vec::from_iter(old.iter().copied().filter(|container| container.is_like(first)));
+        let have_nodes = chosen.iter().any(|container| container.has_node);
+        // A version that has never become ready is not worth going back to.
+        let has_served = have_nodes || stable.is_some_and(|stable| first.has_version(stable));
+        if let Some(recorded) = recorded
+            && (!has_served || chosen.iter().any(|container| recorded.present.contains(&container.name)))
+        {
+            return Ok(WayBack::Recorded(recorded.version.clone()));
+        }
+
+        let version = first.template.version.as_ref().or(stable).cloned();
+        let version = version.map_or_else(|| UNKNOWN_VERSION.parse(), Ok)?;
+        Ok(WayBack::Containers { version, names: names(&chosen), have_nodes })
+    }
+}
+
+/// The service's containers: those that stay, and those that go.
+pub(super) struct Generations<'a> {
+    pub(super) new: Vec<&'a Instance>,
+    pub(super) old: Vec<&'a Instance>,
+}
+
+impl<'a> Generations<'a> {
+    pub(super) fn split(situation: &Situation<'a>, is_new: impl Fn(&Instance) -> bool) -> Self {
+        let (new, old) = situation.existing.iter().partition(|container| is_new(container));
+        Self { new, old }
+    }
+
+    pub(super) fn need_start(&self, order: Order, replicas: usize) -> bool {
+        self.new.len() < replicas
+            || !self.new.iter().all(|container| container.is_running())
+            || (order == Order::StopFirst && !self.old.is_empty())
+    }
+
+    pub(super) fn old_ones_run(&self) -> bool {
+        self.old.iter().any(|container| container.is_running())
+    }
+
+    pub(super) fn old_ones_have(&self, version: &ServiceVersion) -> bool {
+        self.old.iter().any(|container| container.has_version(version))
+    }
+}

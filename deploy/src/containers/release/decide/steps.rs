@@ -1,0 +1,286 @@
+//! Puts the steps of a plan in order.
+
+use super::scope::Scope;
+use super::situation::{Generations, Situation};
+use crate::containers::release::plan::Change;
+use crate::containers::release::plan::role::Companions;
+use crate::containers::release::plan::step::{Action, JOB_RESTARTS_MAX, Need, Step, Steps};
+use crate::containers::release::project::definition::Order;
+use crate::containers::release::snapshot::{Kind, names};
+
+pub(super) fn of_release(
+    situation: &Situation<'_>,
+    scope: &Scope,
+    change: &Change,
+    generations: &Generations<'_>,
+    has_canary: bool,
+) -> Steps {
+    let mut schedule = Schedule::new(situation, scope, change);
+    schedule.steps.has_canary = has_canary;
+    schedule.one_shots = pending_one_shots(situation, &scope.companions);
+
+    // A migration may have changed although the service has not, so `docker compose up` runs the jobs each time.
+    if change.needs_start || change.is_idle() {
+        schedule.set_up();
+        schedule.run_jobs();
+    }
+    match change.order {
+        Order::StopFirst => {
+            if change.replaces && !situation.request.now {
+                schedule.steps.setup.push(Step::CountVisitors);
+            }
+            schedule.stop_first();
+        }
+        Order::StartFirst => {
+            // Compose runs the hooks only if it starts all containers of the service.
+            let are_skipped = generations.old.iter().any(|old| old.status != "restarting");
+            let have_run = generations.new.iter().any(|new| new.is_running());
+            if are_skipped && !have_run && !situation.definition.pre_start.is_empty() {
+                schedule.steps.jobs.push(Step::RunHooks);
+            }
+            schedule.start_first();
+        }
+    }
+    schedule.finish()
+}
+
+pub(super) fn of_rollback(situation: &Situation<'_>, scope: &Scope, change: &Change) -> Steps {
+    let mut schedule = Schedule::new(situation, scope, change);
+    schedule.set_up();
+    match change.order {
+        Order::StopFirst => schedule.stop_first(),
+        Order::StartFirst => schedule.start_first(),
+    }
+    if !change.is_idle() {
+        schedule.steps.setup.push(Step::CountVisitors);
+        schedule.steps.clean_up.push(Step::WatchVisitors);
+    }
+    schedule.finish()
+}
+
+/// How far the released service has come.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Moment {
+    BeforeStart,
+    Started,
+    Ready,
+}
+
+/// Returns each one-shot with the earliest moment that its `depends_on` allows. Leaves out those that the unfinished release has
+/// started, unless they have failed.
+fn pending_one_shots(situation: &Situation<'_>, companions: &Companions) -> Vec<(String, Moment)> {
+    let Situation { project, snapshot, service, unfinished, .. } = situation;
+    let has_started = |name: &String| {
+        unfinished.is_some_and(|unfinished| unfinished.one_shots.contains(name))
+            && situation.is_current(name)
+            && snapshot
+                .containers_of(name)
+                .iter()
+                .all(|container| container.has_started() && !container.has_failed())
+    };
+    let moment = |name: &str| {
+        let needs = |other: &str| project.depends_on(name, other);
+        if project.awaits_health(name, service) {
+            Moment::Ready
+        } else if needs(service) || companions.followers().into_iter().any(needs) {
+            Moment::Started
+        } else {
+            Moment::BeforeStart
+        }
+    };
+    companions
+        .one_shots
+        .iter()
+        .filter(|name| !has_started(name))
+        .map(|name| (name.clone(), moment(name)))
+        .collect()
+}
+
+struct Schedule<'a> {
+    situation: &'a Situation<'a>,
+    companions: &'a Companions,
+    needs: &'a [Need],
+    change: &'a Change,
+    /// Those that no step starts yet.
+    one_shots: Vec<(String, Moment)>,
+    steps: Steps,
+}
+
+impl<'a> Schedule<'a> {
+    fn new(
+        situation: &'a Situation<'a>,
+        Scope { companions, needs, .. }: &'a Scope,
+        change: &'a Change,
+    ) -> Self {
+        Self { situation, companions, needs, change, one_shots: Vec::new(), steps: Steps::default() }
+    }
+
+    fn set_up(&mut self) {
+        let is_job =
+            |service: &str| self.needs.iter().any(|need| need.name == service && need.dependency.is_job());
+        let running = self.situation.snapshot.containers.iter().filter(|container| {
+            (container.kind == Kind::Hook || is_job(&container.service))
+                && (container.is_running()
+                    || (container.is_active() && container.restarts < JOB_RESTARTS_MAX))
+        });
+        self.steps.setup.push(Step::AwaitEarlierJobs(names(&Vec::from_iter(running))));
+
+        if self.change.order == Order::StartFirst {
+            self.steps
+                .setup
+                .push(Step::CreateBeside(self.change.replicas.saturating_sub(self.change.new.len())));
+        }
+        let created = self
+            .needs
+            .iter()
+            .filter(|need| matches!(need.action, Action::Start | Action::Run | Action::Launch));
+        self.steps.setup.extend(created.cloned().map(Step::CreateDependency));
+    }
+
+    fn run_jobs(&mut self) {
+        let project = self.situation.project;
+        let mut jobs = Vec::new();
+        for (index, need) in self.needs.iter().enumerate() {
+            if need.action != Action::Keep {
+                jobs.push(Step::StartDependency(need.clone()));
+            }
+            if need.action == Action::Replace {
+                // It may become healthy only after their migration.
+                let later = &self.needs[index + 1..];
+                jobs.push(self.start_one_shots_if(Moment::BeforeStart, |name| {
+                    !project.awaits_health(name, &need.name)
+                        && !later.iter().any(|later| project.depends_on(name, &later.name))
+                }));
+            }
+            if need.dependency.is_job() || need.dependency.needs_health() {
+                jobs.push(Step::AwaitDependency(need.clone()));
+            }
+        }
+
+        // The driver skips the jobs of a version that runs.
+        let phase = if self.change.needs_start { &mut self.steps.jobs } else { &mut self.steps.setup };
+        phase.extend(jobs);
+    }
+
+    /// Requests wait while the containers are replaced.
+    fn stop_first(&mut self) {
+        let Situation { project, service, request, .. } = self.situation;
+        let Change { needs_start, replaces, .. } = *self.change;
+        if needs_start {
+            if replaces {
+                self.steps.make_room = self.make_room();
+            }
+            let first = match request.rollback {
+                true => Step::RestoreDependencies(self.companions.dependencies.clone()),
+                false => self.start_one_shots(Moment::BeforeStart),
+            };
+            self.steps.start = vec![first, Step::Start];
+        }
+
+        // While Compose waits for the service's health, this command would notice neither its exit nor `--start-timeout`.
+        let is_late =
+            |name: &String| self.companions.workers.contains(name) && project.awaits_health(name, service);
+        // The service may need the others to become ready.
+        let (late, mut early): (_, Vec<_>) = self.companions.lasting().into_iter().partition(is_late);
+        early.retain(|name| !(needs_start && project.depends_on(service, name)));
+
+        let mut steps = Vec::from_iter((replaces && !needs_start).then_some(Step::HoldRequests));
+        steps.push(Step::BringAlong(early));
+        steps.extend(self.await_ready());
+        match replaces {
+            true => steps.extend([Step::ResumeDependants, Step::BringAlong(late), Step::Probation]),
+            false => steps.push(Step::BringAlong(late)),
+        }
+        self.steps.await_ready = steps;
+    }
+
+    fn make_room(&self) -> Vec<Step> {
+        let Companions { dependencies, sidecars, workers, .. } = self.companions;
+        if self.change.old.is_empty() {
+            return vec![Step::HoldRequests];
+        }
+        let drain = [Step::HoldRequests, Step::DrainOld, Step::StopCompanions(sidecars.clone())];
+        if self.situation.request.rollback {
+            // The workers stay until the last visitor has left, because only they know the tasks of their version.
+            return drain.into_iter().chain([Step::StopOld]).collect();
+        }
+
+        let mut steps = vec![Step::StopWorkers(workers.clone())];
+        steps.extend(drain);
+        // Otherwise Compose stops them as it replaces them. That is the shortest gap for callers that bypass the gateways.
+        if self.steps.has_jobs() || self.one_shots.iter().any(|(_, moment)| *moment == Moment::BeforeStart) {
+            steps.push(Step::StopOld);
+        }
+        // The requests in flight may have needed these. One that an earlier command has replaced may be migrating.
+        let outdated = dependencies.iter().filter(|name| !self.situation.is_current(name));
+        steps.push(Step::StopCompanions(outdated.cloned().collect()));
+        steps
+    }
+
+    /// The new containers start beside the old ones, and the companions follow the winner.
+    fn start_first(&mut self) {
+        let Situation { request, snapshot, unfinished, .. } = self.situation;
+        let Companions { dependencies, sidecars, workers, one_shots } = self.companions;
+        // A canary that is judged before its migration has ended loses, and leaves the old version on the new schema.
+        let launched =
+            self.needs.iter().filter(|need| need.action == Action::Launch && self.change.needs_start);
+        let migrations = launched.map(|need| &need.name).chain(one_shots);
+        let mut awaited = Vec::from_iter(migrations.filter(|_| self.steps.has_canary).cloned());
+
+        let mut start = Vec::new();
+        if self.change.needs_start {
+            start.push(self.start_one_shots(Moment::BeforeStart));
+            let started =
+                awaited.extract_if(.., |name| self.one_shots.iter().all(|(pending, _)| pending != name));
+            start.push(Step::AwaitOneShots(started.collect()));
+        }
+
+        let mut await_ready = Vec::from(self.await_ready());
+        if !awaited.is_empty() && !snapshot.namespace.shares.contains(&self.change.version) {
+            start.push(Step::ShieldCanary);
+            await_ready.extend([Step::AwaitOneShots(awaited), Step::AwaitReady, Step::ExposeCanary]);
+        } else if self.steps.has_canary && unfinished.is_some() {
+            // An interrupted command may have shielded it.
+            await_ready.push(Step::ExposeCanary);
+        }
+        match self.change.needs_start {
+            true => self.steps.start = start.into_iter().chain([Step::Start]).collect(),
+            false => self.steps.await_ready = start,
+        }
+        self.steps.await_ready.extend(await_ready);
+
+        // They do not wait for the drain, which can take minutes.
+        let mut clean_up = vec![Step::Follow([dependencies.as_slice(), workers].concat())];
+        match self.change.replaces {
+            true => {
+                clean_up.extend([Step::RemoveOld, Step::Follow(sidecars.clone()), Step::ResumeDependants]);
+            }
+            false => clean_up.push(Step::Follow(sidecars.clone())),
+        }
+        if self.change.replaces && !request.now && !request.rollback {
+            clean_up.push(Step::WatchCompanions(self.companions.lasting()));
+        }
+        self.steps.clean_up = clean_up;
+    }
+
+    fn await_ready(&mut self) -> [Step; 3] {
+        [self.start_one_shots(Moment::Started), Step::AwaitReady, self.start_one_shots(Moment::Ready)]
+    }
+
+    fn start_one_shots(&mut self, now: Moment) -> Step {
+        self.start_one_shots_if(now, |_| true)
+    }
+
+    fn start_one_shots_if(&mut self, now: Moment, may_start: impl Fn(&str) -> bool) -> Step {
+        let due = self.one_shots.extract_if(.., |(name, moment)| *moment <= now && may_start(name));
+        Step::StartOneShots(due.map(|(name, _)| name).collect())
+    }
+
+    fn finish(mut self) -> Steps {
+        let Steps { setup, make_room, jobs, start, await_ready, clean_up, .. } = &mut self.steps;
+        for phase in [setup, make_room, jobs, start, await_ready, clean_up] {
+            phase.retain(|step| !step.is_empty());
+        }
+        self.steps
+    }
+}

@@ -1,0 +1,54 @@
+//! Finds out what Compose makes of the file, before anything changes. Only a container shows that for certain.
+//!
+//! The sample is a container of `docker compose run`. Unlike a further replica, it can exist beside a `container_name`. And if this
+//! command is killed, `docker compose up` does not prefer it, with its empty volumes, to the container that has the data.
+
+use super::service::Service;
+use crate::containers::container::Container;
+use crate::{CommandError, Result};
+
+/// `run` has no flag that only creates. The engine does not start a container whose user is unknown.
+const UNKNOWN_USER: &str = "--user=kenger-sample-never-starts";
+
+/// Creates a container of the service, describes it, and removes it. Pulls or builds the image as `up` would. `all` are the project's
+/// containers. The description may have another user than the file.
+pub(crate) async fn take(service: &Service<'_>, all: &[Container]) -> Result<Container> {
+    match service.host.is_old_script && !service.definition.post_start.is_empty() {
+        true => from_replica(service).await,
+        false => from_one_off(service, all).await,
+    }
+}
+
+async fn from_one_off(service: &Service<'_>, all: &[Container]) -> Result<Container> {
+    let host = service.host;
+    let name = format!("{}-{}-kenger-sample", service.project.name, service.name);
+    let remove = ["rm", "--force", "--volumes", &name];
+    if all.iter().any(|container| container.name() == name) {
+        host.docker_unchecked(&remove).await?;
+    }
+
+    let run = ["run", "--detach", "--no-deps", "--quiet-pull", UNKNOWN_USER, "--name", &name, service.name];
+    let run = service.flags.command(&run);
+    let output = if service.definition.post_start.is_empty() {
+        host.docker_unchecked(&run).await?
+    } else {
+        // To run the hooks, Compose would wait for ever for the container to start.
+        host.docker_until_created(&name, &run).await?
+    };
+
+    let Some(sample) = host.inspect_existing("container", &[&name]).await?.pop() else {
+        return Err(CommandError::RolloutFailed(format!(
+            "cannot create a container of {}:\n{output}",
+            service.name
+        )));
+    };
+    host.docker(&remove).await?;
+    Ok(sample)
+}
+
+/// For a script that cannot end `docker compose run`. It works for all services that release 0.7 has accepted.
+async fn from_replica(service: &Service<'_>) -> Result<Container> {
+    let sample = service.create_beside(&service.containers().await?, 1, &[]).await?.remove(0);
+    service.host.docker(&["rm", "--volumes", sample.id()]).await?;
+    Ok(sample)
+}

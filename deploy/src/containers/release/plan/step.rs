@@ -1,0 +1,137 @@
+//! The steps of a plan. The same list is printed and carried out.
+
+use std::time::Duration;
+
+use crate::containers::release::project::definition::Dependency;
+
+/// How long one command waits for one-shots, in all. A worker that had stopped can look like one, and then never ends.
+pub(crate) const ONE_SHOTS_WAIT_MAX: Duration = Duration::from_secs(300);
+/// With `restart: on-failure`, a broken job would be retried for ever. The engine's backoff makes this nearly a minute.
+pub(crate) const JOB_RESTARTS_MAX: u64 = 10;
+
+/// The steps in each phase of the [`driver`](crate::driver), which steers the rollout in between.
+#[derive(Default)]
+pub(crate) struct Steps {
+    /// Before the rollout begins. The old version is not disturbed.
+    pub(crate) setup: Vec<Step>,
+    pub(crate) make_room: Vec<Step>,
+    pub(crate) jobs: Vec<Step>,
+    pub(crate) start: Vec<Step>,
+    pub(crate) await_ready: Vec<Step>,
+    /// A rollout compares the versions before the last phase.
+    pub(crate) has_canary: bool,
+    /// Once the version has won.
+    pub(crate) clean_up: Vec<Step>,
+}
+
+impl Steps {
+    pub(crate) fn before_verdict(&self) -> impl Iterator<Item = &Step> {
+        [&self.setup, &self.make_room, &self.jobs, &self.start, &self.await_ready].into_iter().flatten()
+    }
+
+    pub(crate) fn starts_one_shot(&self, name: &String) -> bool {
+        self.before_verdict().any(|step| matches!(step, Step::StartOneShots(names) if names.contains(name)))
+    }
+
+    /// Returns the companions that get the version only once it is ready.
+    pub(crate) fn late_companions(&self) -> Vec<String> {
+        let later = self.await_ready.iter().skip_while(|step| !matches!(step, Step::AwaitReady));
+        let names = later.chain(&self.clean_up).flat_map(|step| match step {
+            Step::BringAlong(names) | Step::Follow(names) => names.as_slice(),
+            _ => &[],
+        });
+        names.cloned().collect()
+    }
+
+    /// Returns true if another service runs or starts before the released one.
+    pub(crate) fn has_jobs(&self) -> bool {
+        self.jobs.iter().any(|step| !matches!(step, Step::AwaitDependency(_)))
+    }
+}
+
+/// The lists name services, unless noted otherwise.
+pub(crate) enum Step {
+    /// With the containers of the jobs and hooks that an interrupted command has left running.
+    AwaitEarlierJobs(Vec<String>),
+    /// Creates this many new containers beside the old ones.
+    CreateBeside(usize),
+    /// Pulls or builds its image too, while the old version still serves.
+    CreateDependency(Need),
+    /// Notes the requests that the version has had before this command.
+    CountVisitors,
+
+    StopWorkers(Vec<String>),
+    HoldRequests,
+    /// Also pauses the dependants.
+    DrainOld,
+    StopOld,
+    StopCompanions(Vec<String>),
+
+    StartDependency(Need),
+    AwaitDependency(Need),
+    RestoreDependencies(Vec<String>),
+    /// Runs the `pre_start` hooks where Compose would skip them.
+    RunHooks,
+    StartOneShots(Vec<String>),
+    AwaitOneShots(Vec<String>),
+
+    /// Keeps requests and checks from a canary that must run before its one-shots can.
+    ShieldCanary,
+    ExposeCanary,
+    Start,
+    /// Gives companions the version while it starts. One that does not come up gets a second chance in the probation.
+    BringAlong(Vec<String>),
+    AwaitReady,
+    /// Restarts those that ask for it, and ends the pause of all.
+    ResumeDependants,
+    /// Stands in for the rollout after stopping first.
+    Probation,
+
+    /// Gives companions the version that has won.
+    Follow(Vec<String>),
+    RemoveOld,
+    WatchCompanions(Vec<String>),
+    /// Reports the errors that visitors get after a rollback.
+    WatchVisitors,
+}
+
+impl Step {
+    /// Returns true for a step with an empty list.
+    pub(crate) fn is_empty(&self) -> bool {
+        match self {
+            Self::AwaitEarlierJobs(names)
+            | Self::StopWorkers(names)
+            | Self::StopCompanions(names)
+            | Self::RestoreDependencies(names)
+            | Self::StartOneShots(names)
+            | Self::AwaitOneShots(names)
+            | Self::BringAlong(names)
+            | Self::Follow(names)
+            | Self::WatchCompanions(names) => names.is_empty(),
+            Self::CreateBeside(count) => *count == 0,
+            _ => false,
+        }
+    }
+}
+
+/// A service that must run, or have run, before the new version starts.
+#[derive(Clone)]
+pub(crate) struct Need {
+    pub(crate) name: String,
+    pub(crate) dependency: Dependency,
+    pub(crate) action: Action,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Action {
+    /// For a server that runs.
+    Keep,
+    /// For one that does not. Unlike `docker compose up`, this does not recreate it, because it may be a database.
+    Start,
+    /// Recreates and starts a job, or a stopped worker.
+    Run,
+    /// The same for a job that is a guess. It may never end, so it is awaited only as a one-shot is.
+    Launch,
+    /// For a companion.
+    Replace,
+}
