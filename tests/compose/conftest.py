@@ -2,8 +2,15 @@ import os
 from contextlib import ExitStack, closing
 
 import pytest
+import scenarios
 from notes import Notes
 from stack import IMAGE, OTHER_IMAGE, SERVERS, Kenger, Project, docker
+
+
+@pytest.fixture(autouse=True)
+def recorded_snapshots(request):
+    yield
+    scenarios.save(request.node.name)
 
 
 @pytest.fixture(scope="session")

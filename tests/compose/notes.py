@@ -6,12 +6,15 @@ import http.client
 import itertools
 import json
 import os
+import shutil
 import subprocess
+import tempfile
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 from launcher import eventually
 from stack import APPS, OTHER_IMAGE, SERVERS, Kenger, Project, docker, service
@@ -114,8 +117,26 @@ class Notes(Project):
         command = ["env", "--default-signal", self.kenger.directory / "kenger-release", service, *flags]
         output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
         process = subprocess.Popen(command, cwd=self.directory, start_new_session=True, **output)
-        assert any(text in line for line in process.stdout)
-        return process
+        for line in process.stdout:
+            print(line, end="")
+            if text in line:
+                return process
+        raise AssertionError(f"the release has ended with {process.wait()}, and has not printed {text!r}")
+
+    @contextmanager
+    def traced(self, hook: str = "") -> Iterator[Callable[[], list[str]]]:
+        """Lists the `docker` commands of the processes that the block starts. The script `hook` runs before each."""
+        directory = Path(tempfile.mkdtemp(dir=self.directory.parent))
+        script = f'#!/bin/sh\necho "$*" >> "{directory}/log"\n{hook}\nexec "{shutil.which("docker")}" "$@"\n'
+        (directory / "docker").write_text(script)
+        (directory / "docker").chmod(0o755)
+        with mock.patch.dict(os.environ, PATH=f"{directory}:{os.environ['PATH']}"):
+            yield lambda: (directory / "log").read_text().splitlines()
+
+    def let_listen(self, service: str = "web") -> None:
+        """Ends the wait of a version that has $LATE."""
+        self.await_log("waiting", service)
+        self.compose("exec", "-T", service, "touch", "/go")
 
     def await_log(self, text: str, service: str = "web", times: int = 1) -> None:
         """Ignores errors, because Compose fails on a container that a release is just removing."""

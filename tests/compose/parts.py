@@ -1,10 +1,7 @@
 """Services with the code of the application in `notes.py`, and what the tests ask about them."""
 
-import subprocess
-
-import pytest
 from launcher import eventually
-from notes import CODE, SLEEPER, alone
+from notes import CODE, MIGRATE, SERVE, SLEEPER, alone, with_database
 
 HEALTHY = {"condition": "service_healthy"}
 STARTED = {"condition": "service_started"}
@@ -32,17 +29,63 @@ def with_needed_worker(**fields):
     return lambda web: alone(None, depends_on={"worker": STARTED}, **fields)(web) | {"worker": part(web)}
 
 
+def with_init(command=MIGRATE, needs=None, **fields):
+    """Adds a migration on which nothing depends."""
+
+    def layout(web):
+        services = with_database(**fields)(web)
+        return services | {"init": part(web, command=command, depends_on={"db": HEALTHY} | (needs or {}))}
+
+    return layout
+
+
+def with_needed_init(**fields):
+    def layout(web):
+        web["environment"]["NEEDS_SCHEMA"] = "yes"
+        return with_init(**fields)(web)
+
+    return layout
+
+
+def front_and_back_end(**check):
+    """The labelled service is an nginx with the application's image, which resolves the back end at its start."""
+
+    def layout(web):
+        back_end = part(web, command=SERVE, volumes=[CODE, "data:/data"], healthcheck=health(**check))
+        nginx = "sed s/web:/backend:/ /apps/proxy.conf > /tmp/proxy.conf; exec nginx -c /tmp/proxy.conf"
+        front = {"command": ["sh", "-ec", nginx], "stop_signal": "SIGQUIT", "depends_on": {"backend": HEALTHY}}
+        return {"web": web | front, "backend": back_end}
+
+    return layout
+
+
+def like_frappe(web, health_path):
+    """The front does not wait for the back end's health."""
+    services = front_and_back_end(interval="5s")(web)
+    services["web"] |= {"depends_on": {"backend": STARTED}, "restart": "always"}
+    services["web"]["labels"]["kenger.health"] = health_path
+    return services
+
+
+def await_exit(notes, service="init"):
+    eventually(lambda: notes.inspect(".State.Status", service), "exited")
+
+
 def start_and_migrate(start, layout):
     notes = start(layout)
-    eventually(lambda: notes.inspect(".State.Status", "init"), "exited")
+    await_exit(notes)
     return notes
 
 
-def release_with_late_migration(notes, *flags):
-    """The migration ends only after a release that does not wait for it would have given up."""
-    with notes.spawn("is repeated", *flags) as process:
-        with pytest.raises(subprocess.TimeoutExpired):
-            process.wait(timeout=25)
-        notes.compose("exec", "--detach", "init", "touch", "/finish")
+def release_with_late_migration(notes, *flags, text="is repeated", looks=3):
+    """The migration ends only once the release has looked at it several times in a row, and done nothing else."""
+    with notes.traced() as commands:
+        process = notes.spawn(text, *flags)
+    with process:
+        [init] = notes.ids("init")
+        try:
+            eventually(lambda: commands()[-looks:], [f"container inspect {init}"] * looks, timeout_seconds=180)
+        finally:
+            notes.compose("exec", "--detach", "init", "touch", "/finish")
         output = process.stdout.read()
     assert process.returncode == 0, output

@@ -11,6 +11,7 @@ from collections import Counter
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+import scenarios
 from launcher import ROOT, eventually, new_host
 
 IMAGE = os.environ.get("KENGER_TEST_IMAGE")
@@ -103,6 +104,7 @@ class Kenger(Project):
         # One member leaves a small machine's CPU to the services. The tutorial's test has three.
         small = {name: {"scale": 0} for name in ["member-2", "member-3", "demo-v1", "demo-v2"]}
         small["member-1"] = {"environment": {"KENGER_MEMBERS": "1=member-1:5001@member-1:5000"}}
+        small["release"] = scenarios.recording_service()
         (self.directory / "small.yml").write_text(json.dumps({"services": small}))
         (self.directory / "extra.yml").write_text("services: {}")
         variables = [

@@ -1,12 +1,12 @@
 """What `kenger-release` does with a running dependency that has the same code, such as the back end of an nginx."""
 
 import pytest
-from notes import CODE, DATABASE, MIGRATE, SERVE, SLEEPER
+from notes import DATABASE, MIGRATE, SLEEPER
 from parts import (
     HEALTHY,
     IS_MIGRATED,
-    STARTED,
-    health,
+    front_and_back_end,
+    like_frappe,
     name_of,
     part,
     release_with_late_migration,
@@ -28,18 +28,6 @@ def test_a_running_dependency_changes_and_goes_back_also_with_replicas(start):
     assert notes.failures == []
 
 
-def front_and_back_end(**check):
-    """The labelled service is an nginx with the application's image, which resolves the back end at its start."""
-
-    def layout(web):
-        back_end = part(web, command=SERVE, volumes=[CODE, "data:/data"], healthcheck=health(**check))
-        nginx = "sed s/web:/backend:/ /apps/proxy.conf > /tmp/proxy.conf; exec nginx -c /tmp/proxy.conf"
-        front = {"command": ["sh", "-ec", nginx], "stop_signal": "SIGQUIT", "depends_on": {"backend": HEALTHY}}
-        return {"web": web | front, "backend": back_end}
-
-    return layout
-
-
 def test_the_back_end_of_a_labelled_front_changes_without_a_failed_request(start):
     notes = start(front_and_back_end())
     with notes.visited():
@@ -52,14 +40,6 @@ def test_the_back_end_of_a_labelled_front_changes_without_a_failed_request(start
             notes.release(*flags, code=code)
             assert notes.kenger.request(notes.namespace) == (200, left)
     assert (notes.lost(), notes.failures) == (set(), [])
-
-
-def like_frappe(web, health_path):
-    """The front does not wait for the back end's health."""
-    services = front_and_back_end(interval="5s")(web)
-    services["web"] |= {"depends_on": {"backend": STARTED}, "restart": "always"}
-    services["web"]["labels"]["kenger.health"] = health_path
-    return services
 
 
 #: nginx responds to the first without its back end.
@@ -182,9 +162,12 @@ def test_a_migration_that_keeps_failing_is_no_worker_in_the_next_release(start):
 def test_a_back_end_that_may_be_migrating_is_not_stopped(start):
     notes = start(front_and_back_end())
     notes.layout = front_and_back_end(start_period="1s", retries=1)
-    notes.edit("v2", START_SECONDS="40")
+    notes.edit("v2", LATE="yes")
     assert "It keeps running" in notes.release("--start-timeout=2s", code=75)
     before = runs(notes, "backend")
 
-    notes.release()
+    with notes.spawn("updating backend") as process:
+        notes.let_listen("backend")
+        output = process.stdout.read()
+    assert process.returncode == 0, output
     assert (notes.kenger.request(notes.namespace), runs(notes, "backend")) == ((200, "v2"), before)

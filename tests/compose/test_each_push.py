@@ -73,6 +73,42 @@ def test_a_site_is_released_broken_rolled_back_and_killed(kenger, project, mode)
         assert docker("exec", late, "cat", f"{DATA}/starts").split() == ["v1", "v2", "v1", "v1", "late"]
 
 
+def test_a_job_and_a_worker_follow_the_plan_of_the_dry_run(kenger, project):
+    def edit(name):
+        def service(script, **fields):
+            shared = {"image": IMAGE, "healthcheck": {"disable": True}, "volumes": [f"data:{DATA}"]}
+            return shared | {"entrypoint": ["sh", "-ec", script], "environment": {"NAME": name}, **fields}
+
+        labels = {"kenger.ns": "parts", "kenger.port": 8000, "kenger.route": "parts.test"}
+        needs = {"migrate": {"condition": "service_completed_successfully"}}
+        project.write(
+            web=service(SCRIPT, networks=["kenger"], labels=labels, depends_on=needs),
+            migrate=service(f"echo job-$$NAME >> {DATA}/starts"),
+            worker=service("exec sleep 3600", restart="unless-stopped", stop_signal="SIGKILL"),
+        )
+
+    def versions():
+        return kenger.request("parts")[1], project.compose("exec", "-T", "worker", "printenv", "NAME")
+
+    edit("v1")
+    project.compose("up", "-d")
+    kenger.await_response("parts", "v1")
+    ids = project.ids()
+
+    edit("v2")
+    plan, _ = kenger.release(project, "--dry-run").split("This was a dry run")
+    assert (project.ids(), "guess" in plan) == (ids, False)
+    with kenger.load("parts", ["GET"]) as responses:
+        assert kenger.release(project).startswith(plan)
+        assert versions() == ("v2", "v2")
+        kenger.release(project, "--rollback")
+        assert versions() == ("v1", "v1")
+
+    assert {status for status, _ in responses} == {200}
+    starts = project.compose("exec", "-T", "web", "cat", f"{DATA}/starts")
+    assert starts.split() == ["job-v1", "v1", "job-v2", "v2", "v1"]
+
+
 def running_late(project):
     """Returns the container of the late version, once it runs. An old one may be removed at any moment."""
     ids = docker("ps", "--quiet", f"--filter=name={project.directory.name}-web").split()

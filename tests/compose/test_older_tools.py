@@ -1,4 +1,4 @@
-"""`kenger-release` with the Compose of Debian 13, and with the scripts and records of releases 0.7 to 0.9."""
+"""`kenger-release` with the Compose of Debian 13, and with the scripts and records of releases 0.7 to 0.10."""
 
 import json
 import os
@@ -8,11 +8,16 @@ from contextlib import closing, contextmanager
 import pytest
 from launcher import ROOT
 from notes import DATABASE, NAMED, Notes, alone, with_database, with_job
+from parts import await_exit, start_and_migrate, with_init
 from stack import PREFIX, docker, run
 
-OLD_BINS = {"0.8": os.environ.get("KENGER_TEST_BIN_0_8"), "0.9": os.environ.get("KENGER_OLD_BIN")}
+OLD_BINS = {
+    "0.8": os.environ.get("KENGER_TEST_BIN_0_8"),
+    "0.9": os.environ.get("KENGER_TEST_BIN_0_9"),
+    "0.10": os.environ.get("KENGER_OLD_BIN"),
+}
 needs_old_releases = pytest.mark.skipif(
-    not all(OLD_BINS.values()), reason="needs releases 0.8 and 0.9: cargo xtask test --step docker-servers"
+    not all(OLD_BINS.values()), reason="needs releases 0.8 to 0.10: cargo xtask test --step docker-servers"
 )
 
 
@@ -74,8 +79,8 @@ def test_an_old_compose_names_the_external_network_by_its_id(kenger, old_compose
 
 @pytest.mark.parametrize(
     ("commit", "fields"),
-    [("635748f5", {}), ("033bb8b8", {"build": "."}), ("051d1a11", {})],
-    ids=["0.7", "0.8", "0.9"],
+    [("635748f5", {}), ("033bb8b8", {"build": "."}), ("051d1a11", {}), ("57b2208b", {})],
+    ids=["0.7", "0.8", "0.9", "0.10"],
 )
 def test_the_script_of_an_earlier_release_releases_and_rolls_back(kenger, tmp_path, commit, fields):
     script = kenger.directory / "released-script"
@@ -129,3 +134,21 @@ def test_a_killed_release_by_an_earlier_program_is_undone(kenger, start, release
     assert (notes.hold_timeout() is None) == (release != "0.8")
     kenger.ctl("policy", "set", notes.namespace, "--hold-timeout=default")
     assert notes.hold_timeout() is None
+
+
+@needs_old_releases
+def test_a_record_of_0_10_revives_no_removed_container(kenger, start):
+    """That release also reads the record of this one."""
+    notes = start_and_migrate(start, with_init())
+    notes.edit("v2")
+    notes.release("--now")
+    await_exit(notes)
+    notes.edit("v3")
+    with old_release(kenger, "0.10"):
+        notes.release("--now")
+    await_exit(notes)
+
+    notes.compose("rm", "--force", "init")
+    notes.edit("v4")
+    assert "init may be a migration" in notes.release("--now")
+    assert (notes.ids("init"), notes.read("schema")) == (set(), ["v1", "v2", "v3"])

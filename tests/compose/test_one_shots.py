@@ -5,28 +5,18 @@ import signal
 
 import pytest
 from launcher import eventually
-from notes import MIGRATE, with_database
 from parts import (
     HEALTHY,
     IS_MIGRATED,
     STARTED,
     health,
-    part,
     release_with_late_migration,
     runs,
     start_and_migrate,
+    with_init,
+    with_needed_init,
 )
 from stack import docker
-
-
-def with_init(command=MIGRATE, needs=None, **fields):
-    """Adds a migration on which nothing depends."""
-
-    def layout(web):
-        services = with_database(**fields)(web)
-        return services | {"init": part(web, command=command, depends_on={"db": HEALTHY} | (needs or {}))}
-
-    return layout
 
 
 @pytest.mark.parametrize(
@@ -88,14 +78,6 @@ def test_a_migration_that_is_restarted_after_its_failure_is_a_warning(start):
     assert "init-1 has failed and was restarted" in notes.release()
 
 
-def with_needed_init(**fields):
-    def layout(web):
-        web["environment"]["NEEDS_SCHEMA"] = "yes"
-        return with_init(**fields)(web)
-
-    return layout
-
-
 def test_a_version_that_fails_during_its_migration_is_tested_again(start):
     notes = start_and_migrate(lambda layout: start(layout, writes=False), with_needed_init())
     notes.kenger.ctl("policy", "set", notes.namespace, "--check=/notes")
@@ -112,7 +94,8 @@ def test_a_version_that_exits_during_its_migration_is_started_again(start, field
     notes = start_and_migrate(start, with_init(entrypoint=entrypoint, **fields))
     with notes.visited():
         notes.edit("v2", "slow migration")
-        release_with_late_migration(notes)
+        # A canary would not start before the end of the migration.
+        release_with_late_migration(notes, *(["--now"] if "scale" in fields else []))
 
         notes.edit("v3", "crash")
         notes.release(code=76)
@@ -128,13 +111,6 @@ def test_a_version_that_has_recovered_does_not_fail_with_its_migration(start):
         notes.compose("kill", "init")
         output = process.stdout.read()
     assert (process.returncode, "init-1 exited with code 137" in output) == (0, True), output
-
-
-def test_a_canary_that_fails_during_its_migration_names_it(start):
-    notes = start_and_migrate(lambda layout: start(layout, writes=False), with_needed_init(scale=2))
-    notes.kenger.ctl("policy", "set", notes.namespace, "--check=/notes", "--step-time=60s")
-    notes.edit("v2", "slow migration")
-    assert "init-1 is still running" in notes.release(code=76)
 
 
 def test_a_service_that_has_failed_with_a_release_runs_again_with_its_retry(start):
@@ -175,11 +151,12 @@ def test_a_service_that_has_exited_runs_again_with_an_undone_version_but_not_wit
 
 def test_a_service_that_has_exited_runs_once_after_a_kill(start):
     notes = start_and_migrate(start, with_init(needs={"web": HEALTHY}, healthcheck=health()))
-    notes.edit("v2", START_SECONDS="8")
+    notes.edit("v2", LATE="yes")
     with notes.spawn("starting") as process:
         notes.await_log("serve v2")
         os.killpg(process.pid, signal.SIGKILL)
 
+    notes.let_listen()
     for _ in range(2):
         notes.release()
         eventually(lambda: notes.read("schema"), ["v1", "v2"])

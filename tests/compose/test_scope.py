@@ -34,7 +34,7 @@ def test_what_is_not_part_of_a_release_is_named_and_left_alone(start):
     assert notes.ids("mailer") == set()
     [own] = [line for line in output.splitlines() if "parts of the application" in line]
     assert own.endswith("--no-deps flower mailer worker")
-    assert [f"{name} (changed settings; " in own for name in ["import", "killed", "stopped"]] == [True] * 3
+    assert [f"{name} (changed settings)" in own for name in ["import", "killed", "stopped"]] == [True] * 3
     assert "mailer (has no container)" in own
     assert "not part of this release: db (changed settings)" in output
 
@@ -52,7 +52,7 @@ def test_the_advice_comes_with_a_new_mode_and_after_a_failed_overlap(start):
 
     notes.layout = with_database(deploy={"update_config": {"order": "stop-first"}})
     notes.edit("v4")
-    assert "For a canary" in notes.release("--now")
+    assert "overlap" not in notes.release("--now")
 
 
 def test_ctrl_c_does_not_leave_the_workers_of_a_canary_down(start):

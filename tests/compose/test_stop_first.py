@@ -34,12 +34,16 @@ def test_a_rollback_works_after_a_build_has_dropped_the_image(start, order):
 
 def test_a_late_version_with_data_is_not_killed(start):
     notes = start(alone("/data"))
-    notes.edit("v2", START_SECONDS="15")
+    notes.edit("v2", LATE="yes")
     [node] = notes.kenger.nodes(notes.namespace).values()
     advice = f"To go back to {node['metadata']['version']}: kenger-release web --rollback"
     assert advice in notes.release("--start-timeout=2s", code=75)
     started = notes.inspect(".State.StartedAt")
-    notes.release()
+    with notes.spawn("is ready") as process:
+        # In the volume, so that the restored container finds it too.
+        notes.compose("exec", "-T", "web", "touch", "/data/go")
+        output = process.stdout.read()
+    assert process.returncode == 0, output
     assert notes.inspect(".State.StartedAt") == started
 
     for name in ["v3", "v4"]:
@@ -152,10 +156,10 @@ def test_an_interrupted_job_runs_once_and_no_database_is_recreated(start):
         assert process.wait(COMMAND_SECONDS) == 75
         assert "docker stop" in process.stdout.read()
 
-    with notes.spawn("waiting for the job", "--now") as process:
+    with notes.spawn("release: db (changed settings)", "--now") as process:
+        assert any("waiting for the job" in line for line in process.stdout)
         notes.compose("exec", "--detach", "migrate", "touch", "/finish")
-        output = process.stdout.read()
-        assert output.index("release: db (changed settings)") < output.index("starting")
+        assert "starting" in process.stdout.read()
     assert process.returncode == 0
     assert notes.read("schema") == ["v1", "v2"]
     assert notes.ids("db") == database

@@ -13,8 +13,6 @@ pytestmark = pytest.mark.usefixtures("containerd_store")
 
 OVERLAP = {"deploy": {"update_config": {"order": "start-first"}}}
 PAUSE = {"deploy": {"update_config": {"failure_action": "pause"}}}
-#: A version that has $LATE listens only once the test has created /go.
-GATED = {"command": ["sh", "-c", f'until [ -z "$$LATE" -o -e /go ]; do echo waiting; sleep 1; done; exec {SERVE}']}
 UNUSUAL = {
     "entrypoint": [""],
     "user": "0:0",
@@ -107,12 +105,13 @@ def test_a_server_returns_without_the_pid_file_of_its_saved_container(start):
 
 
 def test_a_saved_container_that_has_noted_its_installation_keeps_it(start):
-    install = "grep -q installed /etc/issue || { cp /apps/notes.js /installed.js; echo installed >> /etc/issue; }"
-    script = f"{install}; set -C; echo $$$$ > /server.pid; exec node /installed.js"
+    install = "{ cp /apps/notes.js /installed.js; echo installed | tee -a /etc/issue /install.lock; }"
+    script = f"grep -q installed /etc/issue || {install}; set -C; echo $$$$ > /server.pid; exec node /installed.js"
     notes = start(alone(build=".", command=["sh", "-ec", script]))
     notes.edit("bad", "crash")
     assert "saving the files" in notes.release(code=76)
     assert notes.kenger.request(notes.namespace) == (200, "v1")
+    assert notes.compose("exec", "-T", "web", "cat", "/install.lock") == "installed"
 
 
 @pytest.mark.parametrize(
@@ -209,27 +208,25 @@ def test_the_hold_timeout_of_the_operator_returns(start, kenger):
     assert (notes.hold_timeout(), notes.hold_timeout(front), notes.failures) == ("3s", None, [])
 
     # Its container is killed, so that nothing can clean up.
-    notes.edit("v3", START_SECONDS="20")
+    notes.edit("v3", LATE="yes")
     with notes.spawn("starting") as process:
+        notes.await_log("waiting")
         docker("kill", docker("ps", "--quiet", f"--filter=name={kenger.directory.name}-release"))
         os.killpg(process.pid, signal.SIGKILL)
     assert None is not notes.hold_timeout() != "3s"
     kenger.ctl("policy", "set", front, "--hold-timeout=1h")
+    notes.let_listen()
     notes.release()
     assert (notes.hold_timeout(), notes.hold_timeout(front)) == ("3s", "1h")
 
 
 def test_the_last_of_two_releases_restores_the_hold_timeout_of_their_proxy(start, kenger):
     def layout(web):
-        services = behind_nginx(alone(**GATED), restart=True)(web)
+        services = behind_nginx(alone(), restart=True)(web)
         labels = {"kenger.ns": f"{web['labels']['kenger.ns']}-api", "kenger.port": 8000}
         services["api"] = services["web"] | {"labels": labels, "volumes": [CODE]}
         services["front"]["depends_on"]["api"] = {"condition": "service_started"}
         return services
-
-    def let_listen(service):
-        notes.await_log("waiting", service)
-        notes.compose("exec", "-T", service, "touch", "/go")
 
     notes = start(layout)
     front = f"{notes.namespace}-front"
@@ -238,10 +235,10 @@ def test_the_last_of_two_releases_restores_the_hold_timeout_of_their_proxy(start
 
     release = ["starting", "--start-timeout=5m"]
     with notes.spawn(*release, service="api") as first, notes.spawn(*release) as second:
-        let_listen("api")
+        notes.let_listen("api")
         assert first.wait() == 0
         assert notes.hold_timeout(front) not in [None, "3s"]
-        let_listen("web")
+        notes.let_listen("web")
         print(second.stdout.read())
     assert second.returncode == 0
     assert [notes.hold_timeout(name) for name in [front, notes.namespace, f"{notes.namespace}-api"]] == [
@@ -252,14 +249,14 @@ def test_the_last_of_two_releases_restores_the_hold_timeout_of_their_proxy(start
 
 
 def test_a_late_version_serves_without_a_second_command(start):
-    notes = start(with_job(with_database(**GATED)))
+    notes = start(with_job(with_database()))
     notes.edit("v2")
     notes.release()
     notes.edit("v3", LATE="yes")
     assert "It keeps running" in notes.release("--start-timeout=2s", code=75)
     assert notes.hold_timeout() is None
 
-    notes.compose("exec", "-T", "web", "touch", "/go")
+    notes.let_listen()
     notes.expect("v3")
     notes.visit("POST")
     assert notes.failures == []
@@ -371,11 +368,11 @@ def test_the_crashes_of_a_failed_version_do_not_excuse_those_of_the_next(start):
 
 
 def test_a_worker_that_has_crashed_slowly_during_the_start_is_watched_longer(start):
-    notes = start(with_worker(alone(**GATED), "echo started; sleep 25; exit 1", restart="always"))
+    notes = start(with_worker(alone(), "echo started; sleep 25; exit 1", restart="always"))
     notes.edit("v2", LATE="yes")
     with notes.spawn("updating worker", "--start-timeout=5m") as process:
         notes.await_log("started", "worker", times=2)
-        notes.compose("exec", "-T", "web", "touch", "/go")
+        notes.let_listen()
         assert "worker-1 keeps crashing" in process.stdout.read()
     assert process.returncode == 75
 
@@ -383,11 +380,11 @@ def test_a_worker_that_has_crashed_slowly_during_the_start_is_watched_longer(sta
 def test_a_worker_that_awaits_the_health_of_a_late_version_does_not_delay_the_timeout(start):
     health = {"test": "curl -f http://127.0.0.1:8000/", "start_period": "1h", "interval": "2s"}
     needs = {"web": {"condition": "service_healthy"}}
-    notes = start(with_worker(alone(healthcheck=health, **GATED), "true", depends_on=needs))
+    notes = start(with_worker(alone(healthcheck=health), "true", depends_on=needs))
     notes.edit("v2", LATE="yes")
     assert "and to update worker" in notes.release("--start-timeout=2s", code=75)
 
-    notes.compose("exec", "-T", "web", "touch", "/go")
+    notes.let_listen()
     notes.release()
     assert notes.compose("exec", "-T", "worker", "printenv", "NAME") == "v2"
 

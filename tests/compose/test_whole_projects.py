@@ -70,10 +70,11 @@ def compare(kenger, tmp_path):
             print(f"{function.__name__}: {len(notes.acknowledged)} writes, {len(notes.failures)} failed requests")
             eventually(notes.lost, set())
 
-        def compare(layout, with_release, **v2):
+        def compare(layout, with_release, after_up=lambda _: None, **v2):
             def with_up(notes):
                 notes.edit("v2", **v2)
                 notes.compose("up", "-d")
+                after_up(notes)
                 notes.expect("v2")
 
             def edited(notes):
@@ -97,14 +98,26 @@ def version_of(notes, service):
 @needs_django
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
 def test_a_long_migration_at_the_start_is_not_killed(compare, order):
+    def end_migration(notes):
+        for container in notes.ids("web"):
+            docker("exec", container, "touch", "/go")
+
+    def after_up(notes):
+        """The migration lasts as many visits as fit into the start timeout of a release."""
+        eventually(lambda: len(notes.failures) >= 400, timeout_seconds=300)
+        end_migration(notes)
+
     def release(notes):
         output = notes.release(code=75)
         assert "may still be migrating" in output
         assert "Running migrations" in output
-        notes.release()
+        with notes.spawn("is ready") as process:
+            end_migration(notes)
+            output = process.stdout.read()
+        assert process.returncode == 0, output
 
     layout = django(deploy={"update_config": {"order": order}})
-    control, notes = compare(layout, release, SCHEMA="0002", MIGRATION_SECONDS="80", PYTHONUNBUFFERED="1")
+    control, notes = compare(layout, release, after_up, SCHEMA="0002", SLOW_MIGRATION="yes", PYTHONUNBUFFERED="1")
     # When stopping first, requests fail between the two commands.
     assert len(notes.failures) <= (len(control) if order == "stop-first" else 0)
 
@@ -116,6 +129,23 @@ def test_the_old_version_does_not_serve_on_the_schema_of_a_job(compare):
 
     _, notes = compare(django(job=True), release, SCHEMA="0002")
     assert notes.failures == []
+
+
+@needs_django
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_a_rollback_onto_a_new_column_stands_and_reports_the_errors(start, order):
+    notes = start(django(job=True, deploy={"update_config": {"order": order}}))
+    for schema, is_reported in [("0001", False), ("0002", True)]:
+        notes.edit("v2", SCHEMA=schema)
+        notes.release("--now")
+        with notes.visited():
+            output = notes.release("--rollback")
+        assert (version_of(notes, "web"), 500 in notes.failures) == ("v1", is_reported)
+        assert ["got a 5xx" in output, "NOT NULL" in output] == [is_reported] * 2
+
+    notes.edit("bad", "crash", SCHEMA="0002")
+    with notes.visited():
+        assert "NOT NULL" in notes.release(code=76)
 
 
 @needs_django

@@ -41,6 +41,8 @@ pub(crate) const FIRST_RELEASE: &str = "288a8dc";
 pub(crate) const RELEASE_0_3: &str = "57e6473";
 /// Its `kenger-release` records no workers or sidecars for a rollback.
 pub(crate) const RELEASE_0_8: &str = "033bb8b8";
+/// Its `kenger-release` records no dependencies or one-shots.
+pub(crate) const RELEASE_0_9: &str = "051d1a11";
 /// Release 0.10.
 pub(crate) const LATEST_RELEASE: &str = "57b2208b";
 /// Long enough to upgrade three members.

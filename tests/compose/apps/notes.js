@@ -1,8 +1,8 @@
 // Keeps notes in Redis, or as json-server does: it reads its file once, and rewrites it for each note.
-// `notes.js migrate` appends $NAME to the schema.
+// `notes.js migrate` appends $NAME to the schema. With $LATE, the server listens only once /go or /data/go exists.
 const fs = require("fs");
 const { execFileSync } = require("child_process");
-const { NAME, FAULT, REDIS, NEEDS_SCHEMA, START_SECONDS = 0 } = process.env;
+const { NAME, FAULT, REDIS, NEEDS_SCHEMA, LATE, START_SECONDS = 0 } = process.env;
 
 const redis = (...words) => execFileSync("redis-cli", ["-h", REDIS, ...words]).toString();
 const cache = {};
@@ -45,5 +45,7 @@ if (process.argv[2] === "migrate") {
   server.on("upgrade", (_, socket) => {
     socket.on("error", () => {}).write("HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n");
   });
-  setTimeout(() => server.listen(8000), START_SECONDS * 1000);
+  if (LATE) console.log("waiting");
+  const listen = () => (LATE && !["/go", "/data/go"].some(fs.existsSync) ? setTimeout(listen, 200) : server.listen(8000));
+  setTimeout(listen, START_SECONDS * 1000);
 }

@@ -18,6 +18,8 @@ const DJANGO_IMAGE: &str = "KENGER_TEST_DJANGO_IMAGE";
 const OLD_COMPOSE: &str = "KENGER_TEST_OLD_COMPOSE";
 /// `kenger` of release 0.8.
 const BIN_0_8: &str = "KENGER_TEST_BIN_0_8";
+/// `kenger` of release 0.9.
+const BIN_0_9: &str = "KENGER_TEST_BIN_0_9";
 /// The image with systemd, in which the package is installed.
 const MACHINE_IMAGE: &str = "KENGER_TEST_MACHINE_IMAGE";
 /// The same with PostgreSQL.
@@ -108,7 +110,9 @@ impl Suite {
             self.check_pytest("releases of containers", &[]);
             self.check_pytest("docker tutorials", &[]);
             self.step("stateful containers", |suite| suite.stateful_containers().unwrap_or_else(Done::from));
-            self.step("scope of releases", |suite| suite.scope_of_releases().unwrap_or_else(Done::from));
+            for name in ["scope of releases", "plans and verdicts"] {
+                self.step(name, |suite| suite.on_current_engine(name).unwrap_or_else(Done::from));
+            }
             self.with_release("docker servers", upgrade::LATEST_RELEASE, |suite| {
                 suite.docker_servers().unwrap_or_else(Done::from)
             });
@@ -121,17 +125,19 @@ impl Suite {
         self.with_current_engine(pytest.env(DJANGO_IMAGE, &django), &[&django])
     }
 
-    fn scope_of_releases(&self) -> Result<Done, Outcome> {
-        self.with_current_engine(&self.pytest("scope of releases", &["--numprocesses=2"])?, &[])
+    fn on_current_engine(&self, step: &str) -> Result<Done, Outcome> {
+        self.with_current_engine(&self.pytest(step, &["--numprocesses=2"])?, &[])
     }
 
     fn docker_servers(&self) -> Result<Done, Outcome> {
         self.require(machine::SERVER_TOOLS)?;
         let compose = lints::downloaded("Compose", || tools::old_docker_compose(&self.target))?;
-        let release_0_8 = upgrade::build(&self.root, upgrade::RELEASE_0_8).map_err(Outcome::Failed)?;
 
         let mut pytest = self.pytest("docker servers", &[])?;
-        self.with_current_engine(pytest.env(OLD_COMPOSE, compose).env(BIN_0_8, release_0_8), &[])
+        for (variable, commit) in [(BIN_0_8, upgrade::RELEASE_0_8), (BIN_0_9, upgrade::RELEASE_0_9)] {
+            pytest.env(variable, upgrade::build(&self.root, commit).map_err(Outcome::Failed)?);
+        }
+        self.with_current_engine(pytest.env(OLD_COMPOSE, compose), &[])
     }
 
     /// The engine gets Kenger's image, that with the servers, and `more_images`.

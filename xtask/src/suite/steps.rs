@@ -122,6 +122,7 @@ const STEPS: &[Step] = &[
     step("docker tutorials", All, COMPOSE),
     step("stateful containers", All, COMPOSE),
     step("scope of releases", All, COMPOSE),
+    step("plans and verdicts", All, COMPOSE),
     step(
         "docker servers",
         All,
