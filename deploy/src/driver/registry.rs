@@ -295,7 +295,7 @@ impl Registry {
     }
 
     /// Waits until the gateways use a node, if one is online. One that keeps failing its check only delays the caller.
-    pub(crate) async fn await_first_check(&self) {
+    pub(crate) async fn await_first_check(&self, timeout: Duration) {
         let check = async || {
             let mut nodes = self.online_nodes().await?;
             if nodes.is_empty() {
@@ -310,7 +310,7 @@ impl Registry {
             }
             nodes.first().map(drop).ok_or_else(|| CommandError::Unavailable("no node is healthy".to_owned()))
         };
-        let _ = eventually(GATEWAY_TIMEOUT, check).await;
+        let _ = eventually(timeout, check).await;
     }
 
     /// Returns true if a newer version replaces this rollout, as the leader would let it.

@@ -110,7 +110,7 @@ impl Attempt {
         let stable = releases.iter().find(|release| Some(&release.version) == stable.as_ref());
         let needed = stable.and_then(needed_hold);
 
-        registry.await_first_check().await;
+        registry.await_first_check(GATEWAY_TIMEOUT).await;
         registry.swap_hold(Some(raised), earlier.max(needed)).await
     }
 }

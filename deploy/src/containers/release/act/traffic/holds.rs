@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::containers::context::{Context, Record};
 use crate::driver::registry::Registry;
 use crate::process::terminal::warn;
-use crate::{CommandError, Result, eventually};
+use crate::{Result, eventually};
 
 /// An interrupted command takes a moment to end.
 const RELEASE_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -110,7 +110,7 @@ impl<'a> Holds<'a> {
                 let registry = Registry::with_client(self.client.clone(), namespace.clone());
                 if let Some(own) = registry.hold().await?.filter(|current| hold.values.contains(current)) {
                     // A node that keeps failing its check must not keep the requests waiting.
-                    let _ = eventually(FIRST_CHECK_TIMEOUT, async || check_served(&registry).await).await;
+                    registry.await_first_check(FIRST_CHECK_TIMEOUT).await;
                     registry.swap_hold(Some(own), hold.earlier).await?;
                 }
                 all.remove(&namespace);
@@ -130,20 +130,6 @@ impl<'a> Holds<'a> {
 
 fn lock_release(context: &Context, namespace: &NamespaceName) -> Result<File> {
     context.layout().lock(&format!("release of {namespace}"))
-}
-
-/// Fails if requests still wait although a node is registered.
-async fn check_served(registry: &Registry) -> Result<()> {
-    let nodes = registry.online_nodes().await?;
-    registry.await_gateways().await?;
-    let gateways = registry.client.refreshed_gateways().await?;
-    let unfit = gateways.iter().flat_map(|gateway| &gateway.nodes).filter(|node| node.problem.is_some());
-    let unfit = BTreeSet::from_iter(unfit.map(|node| node.id));
-
-    match nodes.is_empty() || nodes.iter().any(|node| !unfit.contains(&node.id)) {
-        true => Ok(()),
-        false => Err(CommandError::Unavailable("no node has passed its check".to_owned())),
-    }
 }
 
 #[cfg(test)]
