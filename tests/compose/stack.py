@@ -136,6 +136,14 @@ class Kenger(Project):
             (self.directory / "extra.yml").write_text("services: {}")
             self.compose("up", "-d", "--remove-orphans")
 
+    @contextmanager
+    def without_gateway(self):
+        try:
+            self.compose("stop", "gateway")
+            yield
+        finally:
+            self.compose("up", "-d", "--wait", "gateway")
+
     def ctl(self, *words, **options):
         return docker("exec", "-i", f"{self.directory.name}-member-1-1", "kengerctl", *words, **options)
 

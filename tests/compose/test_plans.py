@@ -85,6 +85,34 @@ def test_a_dry_run_says_what_only_a_pull_or_a_new_volume_would_show(start):
     docker("rmi", "--force", image)
 
 
+def test_a_dry_run_rejects_what_the_release_would_even_without_the_image(start, kenger):
+    def edit(name, **fields):
+        notes.layout = alone(None, **fields)
+        notes.edit(name)
+
+    notes = start(alone(None), writes=False)
+    missing = f"{PREFIX}-missing"
+    edit("v2", image=missing, networks=["default"], deploy={"update_config": {"order": "stop-first"}})
+    assert "shares no network with the gateway" in dry_run(notes, code=76)
+    edit("v2", image=missing, deploy={"update_config": {"order": "stop-first"}})
+    dry_run(notes)
+
+    with kenger.without_gateway():
+        edit("v2", image=missing)
+        assert "no gateway serves" in dry_run(notes, code=73)
+        dry_run(notes, "--now")
+        edit("v2")
+        assert dry_run(notes, code=73) == notes.release(code=73)
+
+    kenger.ctl("policy", "set", notes.namespace, "--step-time=1h")
+    with notes.spawn("starting") as process:
+        eventually(lambda: len(kenger.nodes(notes.namespace)), 2)
+        os.killpg(process.pid, signal.SIGKILL)
+    edit("v3", image=missing)
+    assert "has not ended; wait for it" in dry_run(notes, code=73)
+    dry_run(notes, "--replace")
+
+
 def test_the_sample_changes_no_network_or_volume_of_a_database(start):
     def layout(**fields):
         return lambda web: with_database()(web) | {"db": DATABASE | {"networks": ["default", "private"], **fields}}

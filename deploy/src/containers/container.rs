@@ -320,10 +320,11 @@ pub(super) struct NetworkSettings {
 }
 
 impl NetworkSettings {
-    /// Returns true if it has the network of another container's `endpoint`. Until the first start, a key can be an id: an older
-    /// Compose passes external networks that way.
-    pub(super) fn has_network(&self, name: &str, endpoint: &NetworkEndpoint) -> bool {
-        self.networks.contains_key(name) || self.networks.contains_key(&endpoint.network_id)
+    /// `networks` has names or ids: an older Compose passes external networks by their ids, which remain until the first start.
+    pub(super) fn has_any(&self, networks: &[&String]) -> bool {
+        self.networks
+            .iter()
+            .any(|(name, own)| networks.contains(&name) || networks.contains(&&own.network_id))
     }
 }
 

@@ -9,36 +9,29 @@ use crate::run::standing::defeat;
 use crate::{CommandError, Result};
 
 impl Tool {
-    fn must_wait(self, rival: &ServiceVersion) -> CommandError {
+    fn advice_to_wait(self, rival: &ServiceVersion) -> String {
         let flag = if self == Self::Deploy { " with --wait" } else { "" };
-        CommandError::Conflict(format!(
+        format!(
             "the rollout of {} has not ended; wait for it{flag}, or abort it with --replace",
             rival.label()
-        ))
+        )
     }
 }
 
-/// Returns the value for [`Options::replace`], before anything changes. `is_asked`: the operator allows an abort.
-pub(crate) async fn may_replace(
-    registry: &Registry,
-    version: &ServiceVersion,
-    tool: Tool,
-    is_asked: bool,
-) -> Result<bool> {
-    let active = registry.active_rollout().await?;
-    match (tool, active) {
-        (Tool::Deploy, Some(active)) => Ok(is_asked || registry.gives_way(&active).await?),
-        (Tool::Deploy, None) => Ok(is_asked),
-        (Tool::Release, Some(rival)) if rival.to != *version => {
-            let is_orphan = is_switch(&rival) || !registry.has_online_node(&rival.to).await?;
-            match is_asked || is_orphan || registry.gives_way(&rival).await? {
-                true => Ok(true),
-                // Not even a switch aborts it unasked, because the file may choose stop-first by accident.
-                false => Err(tool.must_wait(&rival.to)),
-            }
-        }
-        (Tool::Release, _) => Ok(false),
+/// Returns [`Options::replace`] for `kenger deploy`, before anything changes. `is_asked`: the operator allows an abort.
+pub(crate) async fn may_replace(registry: &Registry, is_asked: bool) -> Result<bool> {
+    match registry.active_rollout().await? {
+        Some(active) => Ok(is_asked || registry.gives_way(&active).await?),
+        None => Ok(is_asked),
     }
+}
+
+/// Says why `kenger-release` needs `--replace` to abort a rollout. Not even a switch aborts it unasked, because the file may choose
+/// stop-first by accident.
+pub(crate) async fn objection_to_abort(registry: &Registry, rival: &Rollout) -> Result<Option<String>> {
+    let is_orphan = is_switch(rival) || !registry.has_online_node(&rival.to).await?;
+    let gives_way = is_orphan || registry.gives_way(rival).await?;
+    Ok((!gives_way).then(|| Tool::Release.advice_to_wait(&rival.to)))
 }
 
 /// What a version does about the active rollout when it is about to start.
@@ -78,7 +71,7 @@ pub(super) fn course(
         // The nodes of a version that has lost would stop themselves.
         Course::Abort
     } else {
-        return Err(tool.must_wait(&active.to));
+        return Err(CommandError::Conflict(tool.advice_to_wait(&active.to)));
     })
 }
 

@@ -52,7 +52,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use crate::driver::registry::Registry;
-use crate::driver::{self, Backend, Options, Tool, conflict};
+use crate::driver::{self, Backend, Options, conflict};
 use crate::machine::systemd;
 use crate::process::signals::StopSignals;
 use crate::process::terminal::remark;
@@ -250,7 +250,7 @@ async fn prepare(
 
     let RolloutFlags { now, again, replace, .. } = command.rollout;
     let again = again || withdrawn.deployments.contains(version);
-    let replace = conflict::may_replace(registry, version, Tool::Deploy, replace).await?;
+    let replace = conflict::may_replace(registry, replace).await?;
     // It has no rollout yet, which would reject this deployment.
     if let Some(other) = history.releases.first().filter(|other| other.version != *version)
         && other.outcome == Outcome::Undecided

@@ -204,14 +204,15 @@ pub(super) struct Namespace {
     pub(super) rollouts: Vec<Rollout>,
     /// The latest rollout is an operator's return to an earlier version.
     pub(super) follows_rollback: bool,
-    /// Why the active rollout does not give way to the sample's version.
+    /// Why the active rollout does not give way to another version.
     pub(super) rivalry: Option<String>,
     /// How the sample's version has lost, as in `was rolled back`.
     pub(super) defeat: Option<String>,
     /// The agent of another machine has a node online.
     pub(super) runs_elsewhere: bool,
-    /// It has no route, and no gateway could judge a canary.
+    /// No gateway could judge a canary.
     pub(super) lacks_gateway: bool,
+    pub(super) lacks_route: bool,
 }
 
 impl Namespace {

@@ -3,6 +3,7 @@
 use kenger_types::text;
 
 use super::situation::{Generations, Situation};
+use crate::CommandError;
 use crate::containers::release::plan::role::{Guess, Part, Reason, Role};
 use crate::containers::release::plan::step::{Need, Step};
 use crate::containers::release::plan::{Change, DATA_WARNING, Goal, Note, Origin, Plan, WayBack};
@@ -219,15 +220,39 @@ fn missing_migrations(situation: &Situation<'_>, plan: &Plan) -> Vec<Note> {
     plan.parts.iter().filter(|(_, part)| is_missing(part)).map(|(name, _)| note(name)).collect()
 }
 
+/// A dry run may reject a version that it has only assumed.
+pub(super) fn with_assumption(
+    Situation { snapshot, .. }: &Situation<'_>,
+    refusal: CommandError,
+) -> CommandError {
+    match (refusal, &snapshot.sample.lacks) {
+        (CommandError::Conflict(message), Some(lack)) if snapshot.sample.template.version.is_none() => {
+            CommandError::Conflict(format!(
+                "{message}\nThis assumes a new version, which is unknown {}",
+                obstacle(lack)
+            ))
+        }
+        (refusal, _) => refusal,
+    }
+}
+
+fn obstacle(lack: &Lack) -> String {
+    match lack {
+        Lack::Image(image) => format!("without a pull or build of {image}"),
+        Lack::Network => "until Compose has created the networks".to_owned(),
+        Lack::Mount(source) => format!("until Compose has mounted {source}"),
+    }
+}
+
 /// For a dry run. A release gets what it lacks instead.
 fn unknowns(Situation { snapshot, project, service, .. }: &Situation<'_>, plan: &Plan) -> Vec<Note> {
-    let version = "the version, and whether the release accepts it";
-    let own = snapshot.sample.lacks.iter().map(|lack| match lack {
-        Lack::Image(image) => format!(
-            "Unknown without a pull or build of {image}: {version}. This plan assumes a new image without a new VOLUME"
-        ),
-        Lack::Network => format!("Unknown until Compose has created the networks: {version}"),
-        Lack::Mount(source) => format!("Unknown until Compose has mounted {source}: {version}"),
+    let own = snapshot.sample.lacks.iter().map(|lack| {
+        let assumption = if matches!(lack, Lack::Image(_)) {
+            ". This plan assumes a new image without a new VOLUME"
+        } else {
+            ""
+        };
+        format!("Unknown {}: the version, and whether the release accepts it{assumption}", obstacle(lack))
     });
     let others = plan.preparation.fetches.iter().map(|name| {
         format!(

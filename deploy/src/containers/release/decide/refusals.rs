@@ -7,6 +7,7 @@ use super::situation::{Generations, Situation};
 use crate::containers::labels::Labels;
 use crate::containers::release::plan::Change;
 use crate::containers::release::project::definition::Order;
+use crate::containers::release::snapshot::Freshness;
 use crate::driver::Options;
 use crate::{CommandError, Result};
 
@@ -49,16 +50,23 @@ pub(super) fn check_change(
     change: &Change,
     generations: &Generations<'_>,
 ) -> Result<()> {
-    let Situation { request, snapshot, .. } = situation;
     match change.order {
-        Order::StopFirst if may_judge_version(situation) => check_stop_first(situation, change, generations)?,
-        Order::StartFirst if snapshot.sample.lacks.is_none() => {
-            check_start_first(situation, change, generations)?;
-        }
-        _ => {}
+        _ if !may_judge_version(situation) => {}
+        Order::StopFirst => check_stop_first(situation, change, generations)?,
+        Order::StartFirst => check_start_first(situation, change, generations)?,
     }
+    check_rival(situation, change)
+}
 
-    let is_rival = snapshot.namespace.active_rollout().is_some_and(|active| active.to != change.version);
+fn check_rival(situation: &Situation<'_>, change: &Change) -> Result<()> {
+    let Situation { request, snapshot, existing, .. } = situation;
+    let is_rival = snapshot.namespace.active_rollout().is_some_and(|active| {
+        match snapshot.sample.template.version {
+            Some(_) => active.to != change.version,
+            // The file may name the version that another machine has begun to release.
+            None => may_judge_version(situation) && existing.iter().any(|own| own.has_version(&active.to)),
+        }
+    });
     match &snapshot.namespace.rivalry {
         Some(objection) if is_rival && !request.now && !request.replace => {
             Err(CommandError::Conflict(objection.clone()))
@@ -150,15 +158,21 @@ pub(super) fn check_rollout(
         return Err(CommandError::Conflict(format!("{version} {defeat}; to deploy it anyway, add --again")));
     }
     if namespace.lacks_gateway && namespace.is_rivalled(version) && namespace.active_rollout().is_none() {
+        let name = &namespace.name;
+        let remedy = match namespace.lacks_route {
+            true => format!("run `kengerctl route set HOST {name}`"),
+            false => "see `kengerctl gateway list`".to_owned(),
+        };
         return Err(CommandError::Conflict(format!(
-            "no gateway serves {0}, so a canary cannot be judged; run `kengerctl route set HOST {0}`, or add --now",
-            namespace.name
+            "no gateway serves {name}, so a canary cannot be judged; {remedy}, or add --now"
         )));
     }
     Ok(())
 }
 
-/// A release waits for its sample, which may yet change the order. A dry run gets none, but a label may tell it the version.
-fn may_judge_version(Situation { request, snapshot, .. }: &Situation<'_>) -> bool {
-    snapshot.sample.lacks.is_none() || (request.dry_run && snapshot.sample.template.version.is_some())
+/// A release waits for its sample, which may yet change the order. A dry run may get none. It then judges its estimate, unless a
+/// container matches the file, so that the version may turn out to be no new one.
+fn may_judge_version(Situation { request, snapshot, existing, .. }: &Situation<'_>) -> bool {
+    snapshot.sample.lacks.is_none()
+        || (request.dry_run && existing.iter().all(|container| container.freshness != Freshness::Current))
 }

@@ -57,9 +57,10 @@ pub(super) fn plan(situation: &Situation<'_>) -> Result<Plan> {
 
     let options = options(situation, &change, &generations);
     let has_lost = has_lost_unwatched(situation, &change, &generations);
-    refusals::check_change(situation, &change, &generations)?;
+    let qualify = |refusal| notes::with_assumption(situation, refusal);
+    refusals::check_change(situation, &change, &generations).map_err(qualify)?;
     if !has_lost {
-        refusals::check_rollout(situation, &change, options)?;
+        refusals::check_rollout(situation, &change, options).map_err(qualify)?;
     }
 
     let has_data = situation.has_data(template, &scope.companions);

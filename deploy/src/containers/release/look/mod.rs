@@ -51,7 +51,7 @@ pub(super) async fn look(
         containers,
         images: inventory.tags.clone(),
         disturbed: forecast.disturbed,
-        namespace: namespace::read(&session.registry, sample.template.version.as_ref(), &other_nodes).await?,
+        namespace: namespace::read(session, sample.template.version.as_ref(), &other_nodes).await?,
         records: history::read(service, records, &inventory)?,
         sample,
     };

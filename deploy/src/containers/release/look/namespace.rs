@@ -1,18 +1,20 @@
 //! Reads the service's namespace from the registry.
 
+use kenger_types::gateway::GatewayStatus;
 use kenger_types::policy::Policy;
 use kenger_types::{Node, NodeStatus, ServiceVersion, Share};
 
+use crate::Result;
 use crate::containers::metadata;
+use crate::containers::release::session::Session;
 use crate::containers::release::snapshot::{Namespace, Rollout};
+use crate::driver::conflict::objection_to_abort;
 use crate::driver::registry::Registry;
-use crate::driver::{Tool, conflict};
 use crate::run::standing::defeat;
-use crate::{CommandError, Result};
 
 /// `version` is that of the sample. `other_nodes` belong to no container of the service.
 pub(super) async fn read(
-    registry: &Registry,
+    Session { request, registry, .. }: &Session<'_>,
     version: Option<&ServiceVersion>,
     other_nodes: &[Node],
 ) -> Result<Namespace> {
@@ -37,11 +39,16 @@ pub(super) async fn read(
             Some(last) => registry.is_rollback(last).await?,
             None => false,
         },
-        rivalry: rivalry(registry, version).await?,
+        rivalry: match rollouts.iter().find(|rollout| rollout.state.is_active()) {
+            Some(active) => objection_to_abort(registry, active).await?,
+            None => None,
+        },
         defeat: version.and_then(|version| defeat(&rollouts, version.as_str())),
         rollouts: rollouts.into_iter().map(summary).collect(),
         runs_elsewhere: other_nodes.iter().any(is_of_agent),
-        lacks_gateway: lacks_gateway(registry).await?,
+        // A rollback has no canary, and must not wait for a silent gateway.
+        lacks_gateway: !request.rollback && lacks_gateway(registry).await?,
+        lacks_route: registry.routes().await?.is_empty(),
     })
 }
 
@@ -49,26 +56,18 @@ fn summary(rollout: kenger_types::rollout::Rollout) -> Rollout {
     Rollout { from: rollout.from, to: rollout.to, state: rollout.state, is_unstarted: rollout.step == 0 }
 }
 
-/// `kenger deploy` shares this rule.
-async fn rivalry(registry: &Registry, version: Option<&ServiceVersion>) -> Result<Option<String>> {
-    let Some(version) = version else { return Ok(None) };
-    match conflict::may_replace(registry, version, Tool::Release, false).await {
-        Err(CommandError::Conflict(objection)) => Ok(Some(objection)),
-        result => result.map(|_| None),
-    }
-}
-
+/// The leader would reject a canary for this reason, but only after its containers have been created.
 async fn lacks_gateway(registry: &Registry) -> Result<bool> {
-    if !registry.routes().await?.is_empty() {
-        return Ok(false);
-    }
-
     let policy = registry.client.resource::<Policy>(registry.namespace.as_str()).await?;
-    // The leader may start a manual rollout without one.
-    if policy.is_some_and(|policy| policy.spec.rollout.manual == Some(true)) {
+    let mut policy = policy.map(|policy| policy.spec).unwrap_or_default();
+    // The release will turn on automatic rollouts, which have a default check.
+    policy.rollout.auto.get_or_insert(true);
+    let defaults = policy.rollout_defaults();
+    if defaults.manual == Some(true) && defaults.checks.is_none_or(|checks| checks.is_empty()) {
         return Ok(false);
     }
 
     let gateways = registry.client.refreshed_gateways().await?;
-    Ok(!gateways.iter().any(|gateway| gateway.namespaces.contains_key(&registry.namespace)))
+    let mut reporting = gateways.iter().filter(|gateway| gateway.status == GatewayStatus::Reporting);
+    Ok(!reporting.any(|gateway| gateway.namespaces.contains_key(&registry.namespace)))
 }

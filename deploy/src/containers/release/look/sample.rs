@@ -24,10 +24,10 @@ pub(super) async fn examine(
             if let Some(Lack::Image(name)) = &lacks {
                 inventory.tags.remove(name);
             }
-            return Ok((
-                Sample { lacks, template: estimate(service, inventory)?, ..Sample::default() },
-                None,
-            ));
+            let networks = service.project.networks_of(&service.definition);
+            let is_isolated = !networks.is_empty() && is_isolated(service, &networks).await?;
+            let template = estimate(service, inventory)?;
+            return Ok((Sample { lacks, is_isolated, version_beside: None, template }, None));
         }
     };
 
@@ -41,10 +41,9 @@ pub(super) async fn examine(
     let template = inventory.template(service, &as_replacement(service, &model, inventory));
     let version_beside =
         Some(service.version_of(&model, image)?).filter(|beside| template.version.as_ref() != Some(beside));
-    Ok((
-        Sample { lacks: None, is_isolated: is_isolated(service, &model).await?, version_beside, template },
-        Some(model),
-    ))
+    let networks = Vec::from_iter(model.network_settings.networks.keys());
+    let is_isolated = !model.borrows_network() && is_isolated(service, &networks).await?;
+    Ok((Sample { lacks: None, is_isolated, version_beside, template }, Some(model)))
 }
 
 /// Where a replacement would get a new anonymous volume, Compose gives it whatever its predecessor has there.
@@ -110,15 +109,13 @@ fn estimate(service: &Service<'_>, inventory: &Inventory) -> Result<Template> {
     })
 }
 
-async fn is_isolated(service: &Service<'_>, model: &Container) -> Result<bool> {
+async fn is_isolated(service: &Service<'_>, networks: &[&String]) -> Result<bool> {
     let mut agents = service.host.containers(&["label=com.docker.compose.service=agent".to_owned()]).await?;
     agents.retain(|agent| agent.config.entrypoint == ["kenger"]);
     let reaches = |agent: &Container| {
         let uses_published_ports =
             agent.config.env.iter().any(|variable| variable.starts_with("KENGER_ADDRESS="));
-        let mut networks = agent.network_settings.networks.iter();
-        uses_published_ports
-            || networks.any(|(name, endpoint)| model.network_settings.has_network(name, endpoint))
+        uses_published_ports || agent.network_settings.has_any(networks)
     };
-    Ok(!model.borrows_network() && !agents.is_empty() && !agents.iter().any(reaches))
+    Ok(!agents.is_empty() && !agents.iter().any(reaches))
 }

@@ -32,7 +32,7 @@ pub(crate) struct Definition {
     pid: String,
     ipc: String,
     mac_address: Option<String>,
-    networks: BTreeMap<String, Option<Attachment>>,
+    pub(super) networks: BTreeMap<String, Option<Attachment>>,
     ports: Vec<PortMapping>,
     pub(crate) volumes: Vec<Volume>,
     pub(crate) volumes_from: Vec<String>,
@@ -107,7 +107,7 @@ impl Dependency {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-struct Attachment {
+pub(super) struct Attachment {
     ipv4_address: Option<String>,
     ipv6_address: Option<String>,
     mac_address: Option<String>,

@@ -16,11 +16,14 @@ pub(crate) struct Project {
     #[serde(default)]
     secrets: BTreeMap<String, FileSource>,
     #[serde(default)]
-    volumes: BTreeMap<String, Option<NamedVolume>>,
+    volumes: BTreeMap<String, Option<Named>>,
+    #[serde(default)]
+    networks: BTreeMap<String, Option<Named>>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-struct NamedVolume {
+struct Named {
+    /// The engine's name.
     name: Option<String>,
 }
 
@@ -36,13 +39,14 @@ impl Project {
         serde_json::from_str(&json.replace("$$", "$"))
     }
 
-    /// Adds what it lacks. Compose prints only the configs, secrets and volumes of the services that it was asked for.
+    /// Adds what it lacks. Compose prints only the configs, secrets, volumes and networks of the services that it was asked for.
     pub(crate) fn merge(&mut self, mut other: Self) {
         other.services.append(&mut self.services);
         self.services = other.services;
         self.configs.append(&mut other.configs);
         self.secrets.append(&mut other.secrets);
         self.volumes.append(&mut other.volumes);
+        self.networks.append(&mut other.networks);
     }
 
     /// A service that the file no longer has gets an empty one.
@@ -61,6 +65,11 @@ impl Project {
             "bind" => Some(source),
             _ => self.volumes.get(source)?.as_ref()?.name.as_deref(),
         }
+    }
+
+    /// Returns the engine's names. A service with a `network_mode` has none.
+    pub(crate) fn networks_of(&self, service: &Definition) -> Vec<&String> {
+        service.networks.keys().filter_map(|key| self.networks.get(key)?.as_ref()?.name.as_ref()).collect()
     }
 
     pub(crate) fn is_anonymous_volume(&self, mount: &Mount) -> bool {
