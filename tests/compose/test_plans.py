@@ -214,8 +214,9 @@ def test_a_canary_gets_no_requests_until_its_migration_has_ended(start, fields):
     assert (notes.kenger.request(notes.namespace), notes.failures) == ((200, "v2"), [])
 
 
-def test_a_canary_keeps_waiting_for_its_migration_after_a_kill(start):
-    notes = start_before_slow_migration(start, AFTER_CANARY)
+@pytest.mark.parametrize("fields", [{"depends_on": {"init": STARTED}}, AFTER_CANARY], ids=["dependency", "dependant"])
+def test_a_canary_keeps_waiting_for_its_migration_after_a_kill(start, fields):
+    notes = start_before_slow_migration(start, fields)
     with notes.visited():
         with notes.spawn("gets no requests until") as process:
             os.killpg(process.pid, signal.SIGKILL)

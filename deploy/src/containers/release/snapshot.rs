@@ -250,6 +250,8 @@ pub(super) struct History {
     pub(super) unfinished: Option<Replaced>,
     /// The id of the image that the unfinished release starts.
     pub(super) unfinished_image: String,
+    /// The jobs that it has guessed.
+    pub(super) unfinished_jobs: Vec<String>,
     pub(super) failed: bool,
     pub(super) undone: Vec<ServiceVersion>,
     pub(super) advised: Option<Order>,

@@ -77,8 +77,9 @@ impl<'a> Attempt<'a> {
         let model = target.as_ref().map(Previous::model).transpose()?.or_else(|| seen.sample.clone());
         let model = model.ok_or_else(|| CommandError::Other("the plan is not final".to_owned()))?;
 
-        let mut started_one_shots = plan.companions.one_shots.clone();
-        started_one_shots.retain(|name| target.is_none() && !plan.steps.starts_one_shot(name));
+        let mut started_one_shots =
+            [plan.companions.one_shots.as_slice(), &plan.bookkeeping.guessed_jobs].concat();
+        started_one_shots.retain(|name| target.is_none() && !plan.steps.would_start(name));
         Ok(Self {
             plan,
             seen,

@@ -137,7 +137,7 @@ async fn describe_way_back(
                 ),
                 None => (None, None),
             };
-            Unfinished { previous, findings, traffic, image: String::new() }
+            Unfinished { previous, findings, traffic, image: String::new(), guessed_jobs: Vec::new() }
         }
         _ => return Ok(None),
     };
@@ -153,6 +153,7 @@ async fn describe_way_back(
     previous.order = Some(order);
     previous.one_shots.clone_from(&plan.companions.one_shots);
     unfinished.image.clone_from(&attempt.model.image);
+    unfinished.guessed_jobs.clone_from(&plan.bookkeeping.guessed_jobs);
     Ok(Some(unfinished))
 }
 

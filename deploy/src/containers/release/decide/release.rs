@@ -10,7 +10,7 @@ use super::scope::Scope;
 use super::situation::{Generations, Situation};
 use super::{notes, refusals, steps};
 use crate::Result;
-use crate::containers::release::plan::step::Steps;
+use crate::containers::release::plan::step::{Steps, guessed_jobs};
 use crate::containers::release::plan::{
     Bookkeeping, Caution, Change, Goal, Note, Plan, Preparation, WayBack,
 };
@@ -78,6 +78,7 @@ pub(super) fn plan(situation: &Situation<'_>) -> Result<Plan> {
         bookkeeping: Bookkeeping {
             forgets_unfinished: resumed.is_none(),
             one_shots: scope.one_shots_record(situation, &change.version),
+            guessed_jobs: guessed_jobs(&scope.needs).cloned().collect(),
             ..Bookkeeping::default()
         },
         notes: Vec::new(),

@@ -56,6 +56,8 @@ pub(super) fn of_dependency(
     let Situation { project, snapshot, service, .. } = situation;
     Some(if dependency.is_job() {
         (Role::Job, Reason::AwaitedToComplete, Action::Run)
+    } else if is_running_job(situation, name, dependency) {
+        (Role::Job, Reason::Guess(Guess::WasLaunched), Action::Launch)
     } else if snapshot.is_active(name) {
         return None;
     } else if dependency.needs_health() || !project.share_code(name, service) {
@@ -66,6 +68,21 @@ pub(super) fn of_dependency(
         // A plain `depends_on: [migrate]` has no condition.
         (Role::Job, Reason::Guess(Guess::IsNeededAndDown), Action::Launch)
     })
+}
+
+/// Returns true if a dependency runs only because the unfinished release has taken it for a job, and the file does not object.
+fn is_running_job(situation: &Situation<'_>, name: &str, dependency: &Dependency) -> bool {
+    let Situation { project, snapshot, unfinished, .. } = situation;
+    let is_declared = dependency.needs_health() || project.definition(name).restarts_always();
+    unfinished.is_some()
+        && snapshot.records.unfinished_jobs.iter().any(|job| job == name)
+        && snapshot.is_active(name)
+        && !is_declared
+        && !has_run_too_long(&snapshot.containers_of(name))
+}
+
+fn has_run_too_long(containers: &[&Instance]) -> bool {
+    containers.iter().any(|container| container.run_minutes >= ONE_SHOT_RUN_MAX_MINUTES)
 }
 
 struct Other<'a> {
@@ -93,6 +110,8 @@ impl Other<'_> {
             Reason::AwaitedToComplete
         } else if self.dependency.is_some() && !self.any(Instance::is_active) {
             Reason::NeededAndDown
+        } else if self.dependency.as_ref().is_some_and(|own| is_running_job(self.situation, self.name, own)) {
+            Reason::Guess(Guess::WasLaunched)
         } else if self.dependency.is_some() && released.order() == Some(Order::StartFirst) {
             Reason::NeededByOldVersion
         } else if self.definition.is_inactive && !self.definition.restarts_always() {
@@ -153,9 +172,7 @@ impl Other<'_> {
             Some(last) if last.succeeded_ms.is_some() && last.had_failed.contains(self.name) && is_steady => {
                 (self.lasting_role(), Guess::HasRecovered)
             }
-            Some(_) if !self.any(|container| container.run_minutes >= ONE_SHOT_RUN_MAX_MINUTES) => {
-                (Role::OneShot, Guess::WasOneShot)
-            }
+            Some(_) if !has_run_too_long(&self.containers) => (Role::OneShot, Guess::WasOneShot),
             _ => (self.lasting_role(), Guess::Runs),
         }
     }

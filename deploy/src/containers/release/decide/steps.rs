@@ -4,7 +4,7 @@ use super::scope::Scope;
 use super::situation::{Generations, Situation};
 use crate::containers::release::plan::Change;
 use crate::containers::release::plan::role::Companions;
-use crate::containers::release::plan::step::{Action, JOB_RESTARTS_MAX, Need, Step, Steps};
+use crate::containers::release::plan::step::{Action, JOB_RESTARTS_MAX, Need, Step, Steps, guessed_jobs};
 use crate::containers::release::project::definition::Order;
 use crate::containers::release::snapshot::{Kind, names};
 
@@ -222,9 +222,7 @@ impl<'a> Schedule<'a> {
         let Situation { request, snapshot, unfinished, .. } = self.situation;
         let Companions { dependencies, sidecars, workers, one_shots } = self.companions;
         // A canary that is judged before its migration has ended loses, and leaves the old version on the new schema.
-        let launched =
-            self.needs.iter().filter(|need| need.action == Action::Launch && self.change.needs_start);
-        let migrations = launched.map(|need| &need.name).chain(one_shots);
+        let migrations = guessed_jobs(self.needs).filter(|_| self.change.needs_start).chain(one_shots);
         let mut awaited = Vec::from_iter(migrations.filter(|_| self.steps.has_canary).cloned());
 
         let mut start = Vec::new();

@@ -169,6 +169,7 @@ pub(super) struct Bookkeeping {
     pub(super) undone: Option<ServiceVersion>,
     pub(super) advised: Option<Order>,
     pub(super) one_shots: Option<LastOneShots>,
+    pub(super) guessed_jobs: Vec<String>,
 }
 
 #[derive(Clone)]

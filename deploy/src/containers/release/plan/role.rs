@@ -59,6 +59,7 @@ pub(crate) enum Guess {
     WasStopped,
     HasNoContainer,
     IsNeededAndDown,
+    WasLaunched,
 }
 
 /// The services that belong to the version, and so change with it. In each list, a service comes after those that it depends on, or

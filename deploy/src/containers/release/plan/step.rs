@@ -29,8 +29,12 @@ impl Steps {
         [&self.setup, &self.make_room, &self.jobs, &self.start, &self.await_ready].into_iter().flatten()
     }
 
-    pub(crate) fn starts_one_shot(&self, name: &String) -> bool {
-        self.before_verdict().any(|step| matches!(step, Step::StartOneShots(names) if names.contains(name)))
+    pub(crate) fn would_start(&self, service: &String) -> bool {
+        self.before_verdict().any(|step| match step {
+            Step::StartOneShots(names) => names.contains(service),
+            Step::StartDependency(need) => need.name == *service,
+            _ => false,
+        })
     }
 
     /// Returns the companions that get the version only once it is ready.
@@ -120,6 +124,10 @@ pub(crate) struct Need {
     pub(crate) name: String,
     pub(crate) dependency: Dependency,
     pub(crate) action: Action,
+}
+
+pub(crate) fn guessed_jobs(needs: &[Need]) -> impl Iterator<Item = &String> {
+    needs.iter().filter(|need| need.action == Action::Launch).map(|need| &need.name)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -209,6 +209,7 @@ fn evidence(guess: Guess) -> &'static str {
         Guess::WasStopped => "it was stopped",
         Guess::HasNoContainer => "it has no container",
         Guess::IsNeededAndDown => "it is in a depends_on, and does not run",
+        Guess::WasLaunched => "the unfinished release has started it as one",
     }
 }
 

@@ -97,6 +97,9 @@ pub(super) struct Unfinished {
     pub(super) traffic: Option<VersionTraffic>,
     /// The id of the new version's image.
     pub(super) image: String,
+    /// While one of these runs, its container looks like that of a server. Since release 0.11.
+    #[serde(default)]
+    pub(super) guessed_jobs: Vec<String>,
 }
 
 impl Records {
