@@ -122,7 +122,7 @@ async fn describe_way_back(
     };
 
     let mut unfinished = match (&plan.way_back, &attempt.way_back) {
-        (WayBack::Recorded(_), Some(earlier)) => earlier.clone(),
+        (WayBack::Recorded { .. }, Some(earlier)) => earlier.clone(),
         (WayBack::Containers { version, names, have_nodes }, _) => {
             let containers = seen.named(names);
             let Some(previous) = recorder.record(service, &containers, version.clone()).await else {

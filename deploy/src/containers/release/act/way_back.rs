@@ -85,7 +85,7 @@ async fn restore(attempt: &mut Attempt<'_>, previous: &Previous) -> Result<()> {
     previous.take_over(service).await?;
     let before = previous.containers()?;
     if !before.iter().any(Container::is_active) {
-        companions::restore(service, &workers(attempt, Some(previous)), Some(previous)).await;
+        companions::restore(service, &attempt.plan.returning_workers(), Some(previous)).await;
         return Ok(());
     }
 
@@ -125,18 +125,11 @@ async fn resume_remaining(attempt: &Attempt<'_>) -> Result<bool> {
     resume(attempt, &remaining, None).await.map(|()| true)
 }
 
-/// Includes those that an earlier attempt has changed, and that the file no longer has.
-fn workers(attempt: &Attempt<'_>, record: Option<&Previous>) -> Vec<String> {
-    let companions = &attempt.plan.companions;
-    let recorded = record.into_iter().flat_map(|record| record.companions.keys());
-    companions.workers.iter().chain(recorded.filter(|name| !companions.contains(name))).cloned().collect()
-}
-
 /// Lets containers serve again that were drained or stopped, together with their sidecars and workers.
 async fn resume(attempt: &Attempt<'_>, containers: &[Container], record: Option<&Previous>) -> Result<()> {
     let service = attempt.service();
     let started = hooks::start(service, containers).await;
-    let followers = [attempt.plan.companions.sidecars.clone(), workers(attempt, record)].concat();
+    let followers = [attempt.plan.companions.sidecars.clone(), attempt.plan.returning_workers()].concat();
     companions::restore(service, &followers, record).await;
     let has_started = started?;
 

@@ -74,7 +74,7 @@ pub(super) fn plan(situation: &Situation<'_>) -> Result<Plan> {
         judges: !request.now,
         has_data,
         caution: Caution::of(has_data, definition.pauses_on_failure()),
-        way_back: situation.way_back(&change.version, &generations.old, resumed)?,
+        way_back: situation.way_back(&change.version, &generations.old, resumed, &scope.companions)?,
         bookkeeping: Bookkeeping {
             forgets_unfinished: resumed.is_none(),
             one_shots: scope.one_shots_record(situation, &change.version),

@@ -143,7 +143,7 @@ fn plan(situation: &Situation<'_>, target: &Replaced, origin: Origin) -> Result<
         has_data,
         caution: Caution::of(has_data, false),
         way_back: match order == Order::StopFirst && generations.old_ones_run() {
-            true => situation.way_back(&target.version, &generations.old, None)?,
+            true => situation.way_back(&target.version, &generations.old, None, &scope.companions)?,
             false => WayBack::None,
         },
         bookkeeping: bookkeeping(situation, target, &origin, &generations),

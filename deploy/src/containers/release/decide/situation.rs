@@ -97,7 +97,18 @@ impl<'a> Situation<'a> {
         target: &ServiceVersion,
         old: &[&Instance],
         recorded: Option<&Replaced>,
+        companions: &Companions,
     ) -> Result<WayBack> {
+        let by_record = |recorded: &Replaced| WayBack::Recorded {
+            version: recorded.version.clone(),
+            former_companions: recorded
+                .companions
+                .keys()
+                .filter(|name| !companions.contains(name))
+                .cloned()
+                .collect(),
+        };
+
         let namespace = &self.snapshot.namespace;
         let stable = namespace.stable.as_ref();
         let beaten =
@@ -107,7 +118,7 @@ impl<'a> Situation<'a> {
         let first =
             candidates.find_map(|version| old.iter().find(|container| container.has_version(version)));
         let Some(first) = first.or(old.first()) else {
-            return Ok(recorded.map_or(WayBack::None, |recorded| WayBack::Recorded(recorded.version.clone())));
+            return Ok(recorded.map_or(WayBack::None, by_record));
         };
 
         let chosen = Vec::from_iter(old.iter().copied().filter(|container| container.is_like(first)));
@@ -117,7 +128,7 @@ impl<'a> Situation<'a> {
         if let Some(recorded) = recorded
             && (!has_served || chosen.iter().any(|container| recorded.present.contains(&container.name)))
         {
-            return Ok(WayBack::Recorded(recorded.version.clone()));
+            return Ok(by_record(recorded));
         }
 
         let version = first.template.version.as_ref().or(stable).cloned();

@@ -53,6 +53,18 @@ pub(super) struct Plan {
     pub(super) advice_on_failure: Option<String>,
 }
 
+impl Plan {
+    /// Returns the services that the way back restores after the service and its sidecars.
+    pub(super) fn returning_workers(&self) -> Vec<String> {
+        match &self.way_back {
+            WayBack::Recorded { former_companions, .. } => {
+                [self.companions.workers.as_slice(), former_companions].concat()
+            }
+            WayBack::None | WayBack::Containers { .. } => self.companions.workers.clone(),
+        }
+    }
+}
+
 pub(super) enum Goal {
     /// The version of the Compose file.
     Release,
@@ -151,7 +163,11 @@ impl Caution {
 pub(super) enum WayBack {
     None,
     /// What the unfinished release has recorded.
-    Recorded(ServiceVersion),
+    Recorded {
+        version: ServiceVersion,
+        /// That release has changed these, but they are no companions any more. They return as workers do.
+        former_companions: Vec<String>,
+    },
     /// These old containers. They take the place of an unfinished release's record.
     Containers {
         version: ServiceVersion,

@@ -146,7 +146,7 @@ impl Plan {
     }
 
     fn way_back(&self) -> Option<String> {
-        let (WayBack::Recorded(version) | WayBack::Containers { version, .. }) = &self.way_back else {
+        let (WayBack::Recorded { version, .. } | WayBack::Containers { version, .. }) = &self.way_back else {
             return None;
         };
         Some(match (self.change.order, self.caution) {
