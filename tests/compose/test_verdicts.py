@@ -79,3 +79,13 @@ def test_visitors_are_not_passed_over_silently_while_the_registry_is_down(start,
     esac"""
     with notes.traced(outage):
         assert "the errors that visitors get are not checked" in notes.release()
+
+
+def test_a_rollback_does_not_wait_for_a_gateway_before_it_acts(start, kenger):
+    notes = start(alone())
+    notes.edit("v2")
+    notes.release("--now")
+    with kenger.without_gateway():
+        output = notes.release("--rollback")
+    assert output.index("stopping") < output.index("the errors that visitors get are not checked")
+    notes.expect("v1")

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::attempt::Attempt;
 use super::judging::failure::Failure;
 use super::judging::reaction::Progress;
+use super::judging::visitors::Visitors;
 use super::traffic::drain;
 use super::{canary, companions, dependencies, hooks, neighbors, one_shots, probation};
 use crate::containers::container::Container;
@@ -116,6 +117,11 @@ async fn perform(attempt: &mut Attempt<'_>, step: &Step) -> Result<Option<Failur
         Step::AwaitEarlierJobs(containers) => dependencies::await_earlier_jobs(attempt, containers).await?,
         Step::CreateBeside(count) => create_beside(attempt, *count).await?,
         Step::CreateDependency(need) => dependencies::create(service, need).await?,
+        // Visitors may be failing until a rollback has ended.
+        Step::CountVisitors if attempt.is_rollback() => {
+            attempt.visitors =
+                Visitors::try_to_begin(&attempt.session.registry, &attempt.plan.change.version).await;
+        }
         Step::CountVisitors => attempt.count_visitors().await,
 
         Step::StopWorkers(workers) => {
@@ -161,6 +167,9 @@ async fn perform(attempt: &mut Attempt<'_>, step: &Step) -> Result<Option<Failur
         Step::RemoveOld => canary::remove_old(attempt).await?,
         Step::WatchCompanions(names) => return attempt.watch_companions(names).await?.finish(service).await,
         Step::WatchVisitors => {
+            if attempt.visitors.is_none() {
+                attempt.count_visitors().await;
+            }
             if let Some(visitors) = &attempt.visitors {
                 visitors.report_errors(&attempt.session.registry).await;
             }

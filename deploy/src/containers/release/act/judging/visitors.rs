@@ -55,6 +55,11 @@ impl Visitors {
         Some(Self { version: version.clone(), before: traffic(registry, version).await? })
     }
 
+    /// As [`Self::begin`], but neither waits for a gateway nor warns.
+    pub(crate) async fn try_to_begin(registry: &Registry, version: &ServiceVersion) -> Option<Self> {
+        Some(Self { version: version.clone(), before: read_traffic(registry, version).await.ok()? })
+    }
+
     /// Watches the version, and describes its failures if it is worse. `baseline` has the requests to the old version. The time without
     /// a registry does not count.
     pub(crate) async fn find_regression(
