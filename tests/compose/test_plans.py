@@ -113,6 +113,21 @@ def test_a_dry_run_rejects_what_the_release_would_even_without_the_image(start, 
     dry_run(notes, "--replace")
 
 
+def test_a_dry_run_leaves_an_empty_volume_empty(start):
+    notes = start(alone(), writes=False)
+    image = f"{PREFIX}-seeded-{notes.namespace}"
+    (notes.directory / "Dockerfile").write_text(f"FROM {SERVERS}\nCOPY compose.yaml /data/seed")
+    docker("build", f"--tag={image}", notes.directory)
+    notes.layout = alone(image=image)
+    notes.edit("v2")
+    dry_run(notes)
+    assert notes.compose("exec", "-T", "web", "ls", "/data") == ""
+
+    notes.visit("POST")
+    assert "Unknown" not in dry_run(notes)
+    docker("rmi", image)
+
+
 def test_the_sample_changes_no_network_or_volume_of_a_database(start):
     def layout(**fields):
         return lambda web: with_database()(web) | {"db": DATABASE | {"networks": ["default", "private"], **fields}}

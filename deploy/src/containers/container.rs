@@ -291,7 +291,7 @@ pub(super) struct Mount {
     #[serde(rename = "Type")]
     kind: String,
     #[serde(rename = "RW")]
-    is_writable: bool,
+    pub(super) is_writable: bool,
 }
 
 impl Mount {

@@ -3,8 +3,11 @@
 //! The sample is a container of `docker compose run`. Unlike a further replica, it can exist beside a `container_name`. And if this
 //! command is killed, `docker compose up` does not prefer it, with its empty volumes, to the container that has the data.
 
+use std::path::Path;
+
 use super::service::Service;
-use crate::containers::container::Container;
+use crate::containers::container::{Container, Mount};
+use crate::containers::release::project::definition::Volume;
 use crate::{CommandError, Result};
 
 /// `run` has no flag that only creates. The engine does not start a container whose user is unknown.
@@ -27,7 +30,11 @@ async fn from_one_off(service: &Service<'_>, all: &[Container]) -> Result<Contai
         host.docker_unchecked(&remove).await?;
     }
 
-    let run = ["run", "--detach", "--no-deps", "--quiet-pull", UNKNOWN_USER, "--name", &name, service.name];
+    // The engine would fill an empty named volume from the image, and change its owner. So anonymous ones stand in for them.
+    let named = Vec::from_iter(named_volumes(service));
+    let mut run = vec!["run", "--detach", "--no-deps", "--quiet-pull", UNKNOWN_USER, "--name", &name];
+    run.extend(named.iter().flat_map(|(volume, _)| ["--volume", &volume.target]));
+    run.push(service.name);
     let run = service.flags.command(&run);
     let output = if service.definition.post_start.is_empty() {
         host.docker_unchecked(&run).await?
@@ -36,14 +43,32 @@ async fn from_one_off(service: &Service<'_>, all: &[Container]) -> Result<Contai
         host.docker_until_created(&name, &run).await?
     };
 
-    let Some(sample) = host.inspect_existing("container", &[&name]).await?.pop() else {
+    let Some(mut sample) = host.inspect_existing::<Container>("container", &[&name]).await?.pop() else {
         return Err(CommandError::RolloutFailed(format!(
             "cannot create a container of {}:\n{output}",
             service.name
         )));
     };
     host.docker(&remove).await?;
+
+    for (volume, source) in named {
+        let is_stand_in = |mount: &&mut Mount| Path::new(&mount.destination) == Path::new(&volume.target);
+        if let Some(mount) = sample.mounts.iter_mut().find(is_stand_in) {
+            source.clone_into(&mut mount.name);
+            mount.is_writable = volume.is_writable_data();
+        }
+    }
     Ok(sample)
+}
+
+/// Returns each with the engine's name. `--volume` cannot express a path with a colon.
+fn named_volumes<'a>(service: &'a Service<'_>) -> impl Iterator<Item = (&'a Volume, &'a str)> {
+    let volumes = service
+        .definition
+        .volumes
+        .iter()
+        .filter(|volume| volume.kind == "volume" && !volume.target.contains(':'));
+    volumes.filter_map(|volume| Some((volume, service.project.source_of(volume)?)))
 }
 
 /// For a script that cannot end `docker compose run`. It works for all services that release 0.7 has accepted.
