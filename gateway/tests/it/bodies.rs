@@ -9,6 +9,7 @@ use http::{HeaderMap, HeaderValue, Response};
 use http_body::Frame;
 use http_body_util::BodyExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::Notify;
 
 use crate::support::service::{channel, full};
 use crate::support::{
@@ -416,19 +417,26 @@ fn a_client_that_is_still_sending_learns_where_a_response_without_a_length_ends(
 #[test]
 fn a_body_without_a_length_may_arrive_later_than_its_head() {
     with_both_relays(async || {
-        let service = Service::raw(|mut stream| async move {
-            let mut buffer = [0; 4096];
-            let _ = stream.read(&mut buffer).await;
-            let _ = stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await;
-            tokio::time::sleep(Duration::from_millis(30)).await;
-            let _ = stream.write_all(b"later").await;
+        let has_head = Arc::new(Notify::new());
+        let may_continue = Arc::clone(&has_head);
+        let service = Service::raw(move |mut stream| {
+            let may_continue = Arc::clone(&may_continue);
+            async move {
+                let mut buffer = [0; 4096];
+                let _ = stream.read(&mut buffer).await;
+                let _ = stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await;
+                may_continue.notified().await;
+                let _ = stream.write_all(b"later").await;
+            }
         })
         .await;
         let rig = TestGateway::start(vec![node(service.address, 1)]).await;
         let mut client = RawClient::connect(rig.address).await;
         for _ in 0..3 {
             client.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
-            assert_eq!(client.answer().await.text(), "later");
+            assert_eq!(client.head().await.unwrap().header("transfer-encoding"), Some("chunked"));
+            has_head.notify_one();
+            assert_eq!(client.chunks().await.unwrap().0, b"later");
         }
     });
 }

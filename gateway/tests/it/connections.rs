@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 
 use crate::support::service::full;
-use crate::support::{RawClient, Service, TestGateway, eventually, get, node, run};
+use crate::support::{RawClient, Service, TestGateway, eventually, node, run};
 
 const GET: &str = "GET / HTTP/1.1\r\nHost: a\r\n\r\n";
 const POST: &str = "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nbody";
@@ -21,19 +21,14 @@ const POST: &str = "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nbody"
 #[test]
 fn idle_connections_are_closed_for_new_clients_and_busy_ones_are_not() {
     run(async {
-        let service = Service::answering(|request| async move {
-            if request.uri().path() == "/slow" {
-                tokio::time::sleep(Duration::from_millis(1_500)).await;
-            }
-            Response::new(full("ok"))
-        })
-        .await;
+        let (service, release) = Service::gated("ok").await;
         let rig = TestGateway::with(vec![node(service.address, 1)], |config| {
             (config.workers, config.connections_max) = (1, 4);
         })
         .await;
         let mut busy = RawClient::connect(rig.address).await;
         busy.send("GET /slow HTTP/1.1\r\nHost: a\r\n\r\n").await;
+        eventually("the node has the request", async || service.requests() == 1).await;
         // One has sent nothing, one a part of a request, and one has received a response.
         let mut idle = [rig.address; 3].map(RawClient::connect).into_iter();
         let mut silent = idle.next().unwrap().await;
@@ -47,6 +42,7 @@ fn idle_connections_are_closed_for_new_clients_and_busy_ones_are_not() {
         }
         assert!(silent.is_closed().await, "it has been idle for longest");
         assert!(rig.metric("evicted_connections_total", "").await >= 1.0);
+        release();
         assert_eq!(busy.answer().await.text(), "ok");
     });
 }
@@ -54,13 +50,7 @@ fn idle_connections_are_closed_for_new_clients_and_busy_ones_are_not() {
 #[test]
 fn clients_beyond_the_limit_are_served_one_after_another() {
     run(async {
-        let service = Service::answering(|request| async move {
-            if request.uri().path() == "/slow" {
-                tokio::time::sleep(Duration::from_millis(500)).await;
-            }
-            Response::new(full("ok"))
-        })
-        .await;
+        let (service, release) = Service::gated("ok").await;
         let rig = TestGateway::with(vec![node(service.address, 1)], |config| {
             (config.workers, config.connections_max) = (1, 1);
         })
@@ -68,7 +58,13 @@ fn clients_beyond_the_limit_are_served_one_after_another() {
         let mut busy = RawClient::connect(rig.address).await;
         busy.send("GET /slow HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").await;
         eventually("the only connection is in use", async || service.requests() == 1).await;
-        let mut waiting: JoinSet<_> = (0..20).map(|_| get(rig.address, "/")).collect();
+        let mut waiting = JoinSet::new();
+        for _ in 0..20 {
+            let mut client = RawClient::connect(rig.address).await;
+            client.send("GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").await;
+            waiting.spawn(async move { client.answer().await });
+        }
+        release();
         while let Some(answer) = waiting.join_next().await {
             assert_eq!(answer.unwrap().text(), "ok");
         }

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use http::Response;
 use kenger_gateway::{Config, Gateway, Outcome, RunError};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::support::service::full;
 use crate::support::{
     Load, RawClient, Registry, Service, cache_file, config, dead_address, eventually, get, node, run,
 };
@@ -21,6 +19,22 @@ async fn start(mut config: Config) -> (JoinHandle<Result<Outcome, RunError>>, Co
     let running = tokio::spawn(gateway.run(std::future::pending(), CancellationToken::new()));
     eventually("it is ready", async || get(admin, "/readyz").await.status == 200).await;
     (running, config)
+}
+
+/// Starts a successor while a request for `/slow` is in flight, and waits until the old gateway begins to stop. Returns the
+/// successor and the client of that request.
+async fn replace_during_a_request(config: Config, service: &Service) -> (Gateway, RawClient) {
+    let address = config.listeners[0].address;
+    let mut idle = RawClient::connect(address).await;
+    idle.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
+    idle.answer().await;
+    let mut busy = RawClient::connect(address).await;
+    busy.send("GET /slow HTTP/1.1\r\nHost: a\r\n\r\n").await;
+    eventually("the node has the request", async || service.requests() == 2).await;
+
+    let next = Gateway::start(config).await.unwrap();
+    assert!(idle.is_closed().await);
+    (next, busy)
 }
 
 #[test]
@@ -57,20 +71,14 @@ fn no_request_fails_when_a_gateway_is_replaced_under_load() {
 #[test]
 fn the_old_gateway_finishes_its_requests() {
     run(async {
-        let service = Service::answering(|_| async {
-            tokio::time::sleep(Duration::from_millis(800)).await;
-            Response::new(full("done"))
-        })
-        .await;
+        let (service, release) = Service::gated("done").await;
         let registry = Registry::start(vec![node(service.address, 1)]).await;
         let mut config = config(registry.address());
         // This limit does not apply to a gateway that another one replaces.
         config.proxy.shutdown_grace = Duration::ZERO;
         let (running, config) = start(config).await;
-        let mut busy = RawClient::connect(config.listeners[0].address).await;
-        busy.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
-        eventually("the node has the request", async || service.requests() == 1).await;
-        let next = Gateway::start(config).await.unwrap();
+        let (next, mut busy) = replace_during_a_request(config, &service).await;
+        release();
         assert_eq!(busy.answer().await.text(), "done");
         assert_eq!(running.await.unwrap().unwrap(), Outcome::Replaced);
         assert_eq!(get(next.admin(), "/readyz").await.status, 200, "the new gateway serves the admin API");
@@ -106,24 +114,20 @@ fn the_old_gateway_reports_its_end_after_an_outage_of_the_registry() {
 #[test]
 fn only_the_new_gateway_writes_the_cache() {
     run(async {
-        let service = Service::answering(|_| async {
-            tokio::time::sleep(Duration::from_millis(1_500)).await;
-            Response::new(full("done"))
-        })
-        .await;
+        let (service, release) = Service::gated("done").await;
         let registry = Registry::start(vec![node(service.address, 1)]).await;
         let (_directory, path) = cache_file();
         let (running, mut config) =
             start(Config { cache_file: Some(path.clone()), ..config(registry.address()) }).await;
         eventually("there is a cache", async || path.exists()).await;
-        let mut busy = RawClient::connect(config.listeners[0].address).await;
-        busy.send("GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
-        eventually("the node has the request", async || service.requests() == 1).await;
         // The new gateway has no cache here, so that only the old one could write the file.
         config.cache_file = None;
-        let next = Gateway::start(config).await.unwrap();
+        let (next, mut busy) = replace_during_a_request(config, &service).await;
         std::fs::remove_file(&path).unwrap();
         registry.put(node(dead_address(), 0));
+        // Longer than the pause between a change and its write. A gateway also writes the cache when it ends.
+        tokio::time::sleep(Duration::from_millis(1_500)).await;
+        release();
         assert_eq!(busy.answer().await.text(), "done");
         assert_eq!(running.await.unwrap().unwrap(), Outcome::Replaced);
         assert!(!path.exists());

@@ -6,11 +6,13 @@ use std::time::Duration;
 use http::Response;
 use http_body::Frame;
 use kenger_gateway::config::ListenerKind;
-use kenger_gateway::{Gateway, RunError};
+use kenger_gateway::{Config, Gateway, RunError};
 use tokio_util::sync::CancellationToken;
 
 use crate::support::service::{channel, full};
-use crate::support::{RawClient, Service, TestGateway, config, dead_address, eventually, get, node, run};
+use crate::support::{
+    RawClient, Service, TestGateway, config, dead_address, eventually, get, node, own_address, run,
+};
 
 #[test]
 fn a_port_in_use_is_an_error_that_has_the_address() {
@@ -65,13 +67,7 @@ fn connections_are_distributed_over_several_workers() {
 #[test]
 fn a_gateway_that_stops_finishes_its_requests_and_accepts_no_new_ones() {
     run(async {
-        let slow = Service::answering(|request| async move {
-            if request.uri().path() == "/slow" {
-                tokio::time::sleep(Duration::from_millis(600)).await;
-            }
-            Response::new(full("done"))
-        })
-        .await;
+        let (slow, release) = Service::gated("done").await;
         let TestGateway { registry: _registry, gateway, address, .. } =
             TestGateway::with(vec![node(slow.address, 1)], |config| {
                 config.proxy.shutdown_grace = Duration::from_secs(30);
@@ -86,6 +82,7 @@ fn a_gateway_that_stops_finishes_its_requests_and_accepts_no_new_ones() {
         let began = tokio::time::Instant::now();
         let stopping = tokio::spawn(gateway.shutdown());
         assert!(idle.is_closed().await);
+        release();
         let answer = busy.answer().await;
         assert_eq!((answer.status, answer.text().as_str()), (200, "done"));
         stopping.await.unwrap();
@@ -144,13 +141,7 @@ fn a_gateway_that_stops_closes_busy_connections_after_the_grace_period() {
 #[test]
 fn a_gateway_that_stops_serves_all_connections_that_wait_to_be_accepted() {
     run(async {
-        let service = Service::answering(|request| async move {
-            if request.uri().path() == "/slow" {
-                tokio::time::sleep(Duration::from_millis(600)).await;
-            }
-            Response::new(full("done"))
-        })
-        .await;
+        let (service, release) = Service::gated("done").await;
         let nodes = vec![node(service.address, 1)];
         let rig = TestGateway::with(nodes, |config| (config.workers, config.connections_max) = (1, 1)).await;
         // It takes the only place, so the other connections wait in the kernel's queue.
@@ -167,6 +158,7 @@ fn a_gateway_that_stops_serves_all_connections_that_wait_to_be_accepted() {
         for client in &mut waiting {
             assert_eq!(client.answer().await.text(), "done");
         }
+        release();
         stopping.await.unwrap();
     });
 }
@@ -174,7 +166,8 @@ fn a_gateway_that_stops_serves_all_connections_that_wait_to_be_accepted() {
 #[test]
 fn run_returns_after_shutdown() {
     run(async {
-        let config = config(dead_address());
+        let admin = own_address();
+        let config = Config { admin, ..config(dead_address()) };
         let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
         let running = tokio::spawn(kenger_gateway::run(
             config,
@@ -183,7 +176,8 @@ fn run_returns_after_shutdown() {
             },
             CancellationToken::new(),
         ));
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        eventually("the gateway listens", async || tokio::net::TcpStream::connect(admin).await.is_ok()).await;
+        assert_eq!(get(admin, "/healthz").await.status, 200);
         assert!(!running.is_finished());
         stop.send(()).unwrap();
         running.await.unwrap().unwrap();

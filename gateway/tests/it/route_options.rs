@@ -90,6 +90,7 @@ fn a_request_without_a_timeout_is_never_late() {
         roll_out(&rig, 100, json!({})).await;
 
         let mut client = begin(&rig, "POST /hang", "").await;
+        wait_for_count(&rig, Counter::Requests, 1).await;
         assert!(tokio::time::timeout(Duration::from_millis(500), client.head()).await.is_err());
         drop(client);
         eventually("the request has ended", async || rig.metric("abandoned_requests_total", "").await == 1.0)

@@ -16,6 +16,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 use super::own_address;
 
@@ -62,6 +63,23 @@ impl Service {
     pub(crate) async fn named_at(name: &'static str, address: SocketAddr) -> Self {
         let handler: Handler = Arc::new(move |_| Box::pin(async move { Response::new(full(name)) }));
         Self::start_at(address, move |stream, seen| serve(stream, Arc::clone(&handler), seen)).await
+    }
+
+    /// Responds to each request with this name. Requests for `/slow` wait until the returned function is called.
+    pub(crate) async fn gated(name: &'static str) -> (Self, impl FnOnce()) {
+        let gate = CancellationToken::new();
+        let released = gate.clone();
+        let service = Self::answering(move |request| {
+            let released = released.clone();
+            async move {
+                if request.uri().path() == "/slow" {
+                    released.cancelled().await;
+                }
+                Response::new(full(name))
+            }
+        })
+        .await;
+        (service, move || gate.cancel())
     }
 
     /// Responds to each request with the result of a function.
