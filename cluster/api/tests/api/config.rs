@@ -219,7 +219,7 @@ async fn api_tokens_are_valid_on_every_member_until_they_are_removed_and_only_th
     let watch = |token| servers[2].bare(Method::GET, "/api/upstream/watch").bearer_auth(token);
     let (mut first, mut second) = (Events::open(watch("first")).await, Events::open(watch("second")).await);
     let poll = format!("/api/upstream/sync?since={}&wait=60s", written.data()["mod_revision"]);
-    let poll = tokio::spawn(answer(servers[2].bare(Method::GET, &poll).bearer_auth("first")));
+    let poll = servers[2].waiting_poll(servers[2].bare(Method::GET, &poll).bearer_auth("first")).await;
     let update = async |token: &str, value: Value| {
         let body = json!({"key": "api_tokens", "value": value});
         answer(servers[0].bare(Method::POST, UPDATE).bearer_auth(token).json(&body)).await

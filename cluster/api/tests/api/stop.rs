@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use crate::support::events::Events;
-use crate::support::{ADMIN, Options, SOON, answer, one, until};
+use crate::support::{ADMIN, Options, SOON, one};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_end_with_a_leader_event_and_polls_return() {
@@ -18,9 +18,7 @@ async fn streams_end_with_a_leader_event_and_polls_return() {
     let mut events = Events::open(server.request(Method::GET, "/api/upstream/watch")).await;
     let snapshot = events.snapshot().await;
     let path = format!("/api/upstream/sync?since={}&wait=60s", snapshot.data["revision"]);
-    let before = server.member.stats().feed.subscribers;
-    let waiting = tokio::spawn(answer(server.request(Method::GET, &path)));
-    until("the poll waits", || async { server.member.stats().feed.subscribers > before }).await;
+    let waiting = server.waiting_poll(server.request(Method::GET, &path)).await;
 
     let (address, started) = (server.address, Instant::now());
     server.stop().await;

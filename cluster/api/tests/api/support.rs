@@ -317,6 +317,14 @@ impl Server {
         answer(self.request(Method::POST, path).json(&body)).await
     }
 
+    /// Sends a long poll, and returns when it waits for a change.
+    pub(crate) async fn waiting_poll(&self, request: RequestBuilder) -> JoinHandle<Answer> {
+        let before = self.member.stats().feed.subscribers;
+        let waiting = tokio::spawn(answer(request));
+        until("the poll waits", || async { self.member.stats().feed.subscribers > before }).await;
+        waiting
+    }
+
     /// Stops the API, then the member, as `kenger serve` does.
     pub(crate) async fn stop(mut self) {
         self.stop.cancel();

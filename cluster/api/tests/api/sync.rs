@@ -87,7 +87,7 @@ async fn a_poll_returns_after_the_first_matching_change() {
     register(&server, "a", 1).await;
     let version = server.get(SYNC).await.json["version"].as_u64().unwrap();
     let path = format!("{SYNC}?ns=a&since={version}&wait=60s");
-    let waiting = tokio::spawn(answer(server.request(Method::GET, &path)));
+    let waiting = server.waiting_poll(server.request(Method::GET, &path)).await;
     // A change in another namespace does not end the wait.
     register(&server, "b", 1).await;
     tokio::time::sleep(Duration::from_millis(200)).await;

@@ -79,7 +79,7 @@ async fn a_token_works_on_every_member_immediately_and_its_revocation_ends_all_s
         get(server, secret, STALE_NODES).await.data();
         let since = server.member.state().revision();
         let poll = server.bare(Method::GET, &format!("/api/upstream/sync?ns=quiet&since={since}&wait=50s"));
-        polls.push(tokio::spawn(answer(poll.bearer_auth(secret))));
+        polls.push(server.waiting_poll(poll.bearer_auth(secret)).await);
         for path in ["/api/upstream/watch?consistency=stale", "/api/config/watch?consistency=stale"] {
             streams.push(watch(server, &token, path).await);
         }
