@@ -1,7 +1,6 @@
 //! Tests the first start of a cluster, and starts with a wrong directory, secret or member list.
 
 use std::fs;
-use std::time::Duration;
 
 use kenger_cluster::{StartError, StoreKind};
 use tokio::time::timeout;
@@ -13,7 +12,7 @@ async fn a_cluster_starts_only_when_all_members_run() {
     let mut cluster = Cluster::configured(3, StoreKind::Redb);
     cluster.start(1).await.unwrap();
     cluster.start(2).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    cluster.fails_to_connect(1, 3).await;
     assert_eq!(cluster.member(1).cluster_id(), None);
     assert_eq!(cluster.member(2).cluster_id(), None);
     cluster.start(3).await.unwrap();
@@ -66,7 +65,7 @@ async fn a_member_with_another_secret_cannot_join() {
     let mut cluster = Cluster::configured(3, StoreKind::Redb);
     cluster.config(3).peer_secret = crate::harness::secret(2);
     cluster.start_all().await;
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    cluster.fails_to_connect(1, 3).await;
     assert!(cluster.members().all(|member| member.cluster_id().is_none()));
     // The cluster starts once the secret is right.
     cluster.stop(3).await;

@@ -39,6 +39,8 @@ pub(crate) struct Links {
     ports: Mutex<BTreeMap<String, u16>>,
     /// Members that cannot connect to an address. A change also ends open connections.
     cuts: watch::Sender<BTreeSet<(u64, String)>>,
+    /// How often each member has tried to connect to an address.
+    attempts: Mutex<BTreeMap<(u64, String), usize>>,
 }
 
 impl Links {
@@ -59,6 +61,7 @@ impl Network for MemberNetwork {
         address: &'a str,
     ) -> Pin<Box<dyn Future<Output = io::Result<BoxStream>> + Send + 'a>> {
         Box::pin(async move {
+            *self.links.attempts.lock().unwrap().entry((self.from, address.to_owned())).or_default() += 1;
             let port = self.links.ports.lock().unwrap().get(address).copied();
             let port = port.ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionRefused))?;
             let mut cuts = self.links.cuts.subscribe();
@@ -242,6 +245,14 @@ impl Cluster {
                 cuts.insert((other, name(id)));
             }
         });
+    }
+
+    /// Waits for several more attempts of member `from` to connect to member `to`. A successful one would end the retries.
+    pub(crate) async fn fails_to_connect(&self, from: u64, to: u64) {
+        let attempts = || self.links.attempts.lock().unwrap().get(&(from, name(to))).copied().unwrap_or(0);
+        let before = attempts();
+        eventually(&format!("member {from} fails to connect to member {to}"), || attempts() > before + 3)
+            .await;
     }
 
     /// Moves a running member to `address`, without a change of its settings. While the result lives, its old address is silent.

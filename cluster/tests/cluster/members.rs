@@ -299,6 +299,7 @@ async fn a_member_with_the_id_of_another_cluster_does_not_end() {
     // Both members of the first cluster try to connect to member 1 all the time.
     cluster.reconnect();
     for id in [2, 3] {
+        cluster.fails_to_connect(id, 1).await;
         let ended = timeout(Duration::from_secs(1), cluster.member(id).failed()).await;
         assert!(ended.is_err(), "member {id}: {}", ended.unwrap());
     }
