@@ -21,7 +21,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
 
-use crate::support::{Cluster, PATIENCE, TOKEN, eventually, free_address, kenger, skip};
+use crate::support::{Cluster, PATIENCE, TOKEN, eventually, free_address, kenger, line, lines_of, skip};
 
 const RELOADS: usize = 3;
 
@@ -36,11 +36,15 @@ pub(crate) struct Gateway {
 impl Gateway {
     /// Starts a gateway with one listener, and waits until it serves requests.
     pub(crate) async fn start(registry: &Cluster, listener: SocketAddr) -> Self {
+        Self::start_with_log(registry, listener, Stdio::inherit()).await
+    }
+
+    async fn start_with_log(registry: &Cluster, listener: SocketAddr, log: Stdio) -> Self {
         let file = registry.directory().join("gateway.toml");
         let (registry, admin) = (registry.api_address(1).parse().unwrap(), free_address());
         configure(&file, registry, admin, &[listener]);
         let mut command = kenger();
-        command.args(["gateway", "--config"]).arg(&file);
+        command.args(["gateway", "--config"]).arg(&file).stderr(log);
         let process = Command::from(command).kill_on_drop(true).spawn().unwrap();
         eventually("the gateway serves", async || get(listener, "/").await.is_some()).await;
         Self { process, file, registry, admin }
@@ -181,7 +185,9 @@ async fn members_that_restart_one_after_the_other_remember_a_silent_gateway() {
 async fn sighup_applies_new_settings_without_a_failed_request() {
     let registry = registry().await;
     let [first, second] = [free_address(), free_address()];
-    let mut gateway = Gateway::start(&registry, first).await;
+    let (reader, writer) = std::io::pipe().unwrap();
+    let log = lines_of(reader);
+    let mut gateway = Gateway::start_with_log(&registry, first, writer.into()).await;
     let process = Pid::from_raw(gateway.process.id().unwrap().try_into().unwrap());
     eventually("the gateway forwards requests", async || serves(first, "ok").await).await;
 
@@ -222,7 +228,7 @@ async fn sighup_applies_new_settings_without_a_failed_request() {
     }
     std::fs::write(&gateway.file, "nonsense").unwrap();
     kill(process, Signal::SIGHUP).unwrap();
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    line(&log, "continues with its previous settings");
     assert!(
         serves(first, "ok").await && gateway.process.try_wait().unwrap().is_none(),
         "invalid settings change nothing"

@@ -110,9 +110,10 @@ fn gunicorn_behind_a_shell_finishes_its_request_before_kenger_run_exits() {
     };
     let service = Service::new();
     let app = "\
-import time
+import os, time
 def app(request, respond):
     print('request begins', flush=True)
+    while not os.path.exists('stopping'): time.sleep(0.05)
     time.sleep(2)
     open('finished', 'w').close()
     respond('200 OK', [])
@@ -130,6 +131,8 @@ def app(request, respond):
     let mut running = Running::start(command);
     running.line("request begins");
     running.signal(Signal::SIGTERM);
+    running.line("Handling signal: term");
+    service.create("stopping");
     assert_eq!(running.exit_code(), Some(128 + 15));
     assert!(service.directory.path().join("finished").exists());
     running.line("Shutting down: Master");

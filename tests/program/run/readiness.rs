@@ -218,7 +218,12 @@ fn waiting_for_a_port_in_the_ephemeral_range_leaves_it_to_the_program() {
     let directory = tempfile::tempdir().unwrap();
     let supervisor = directory.path().join("notify");
     let _socket = UnixDatagram::bind(&supervisor).unwrap();
-    let late_server = "import socket, time; time.sleep(3); socket.create_server(('', 50000)); exit(42)";
+    let late_server = "\
+import os, socket, time
+while not os.path.exists('listen'): time.sleep(0.05)
+socket.create_server(('', 50000))
+exit(42)
+";
     let mut command = with_one_port();
     command.arg(kenger_harness::kenger()).args([
         "run",
@@ -230,9 +235,12 @@ fn waiting_for_a_port_in_the_ephemeral_range_leaves_it_to_the_program() {
         "50000",
     ]);
     command.args(["--", "python3", "-c", late_server]).env("NOTIFY_SOCKET", &supervisor);
-    command.env("KENGER_ENDPOINTS", "192.0.2.1:5000").env("KENGER_TOKEN", "token");
+    command.env("KENGER_ENDPOINTS", "192.0.2.1:5000").env("KENGER_TOKEN", "token").current_dir(&directory);
 
-    assert_eq!(Running::start(command).exit_code(), Some(42));
+    let mut running = Running::start(command);
+    running.line("waiting to register");
+    std::fs::write(directory.path().join("listen"), "").unwrap();
+    assert_eq!(running.exit_code(), Some(42));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

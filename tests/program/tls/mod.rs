@@ -4,6 +4,7 @@ mod operator;
 mod sdk;
 
 use std::fs;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use kenger_sdk::{Client, WatchEvent, WatchOptions};
@@ -15,6 +16,15 @@ use crate::support::{Cluster, PATIENCE, TOKEN, eventually, free_address, kenger,
 
 fn pin_of(cluster: &Cluster) -> Pin {
     trust::pin_file(cluster.data_dir(1).join("pin")).unwrap()[0]
+}
+
+fn has_tcp_socket(pid: u32) -> bool {
+    let table = fs::read_to_string("/proc/net/tcp").unwrap();
+    let inodes = table.lines().filter_map(|line| line.split_whitespace().nth(9));
+    let sockets: Vec<PathBuf> = inodes.map(|inode| format!("socket:[{inode}]").into()).collect();
+
+    let mut files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    files.any(|file| fs::read_link(file.path()).is_ok_and(|target| sockets.contains(&target)))
 }
 
 #[tokio::test]
@@ -37,14 +47,19 @@ async fn a_member_that_stalls_for_longer_than_a_handshake_has_the_whole_timeout(
     ];
 
     cluster.pause(1);
-    let commands =
-        cases.each_ref().map(|(line, _)| cluster.command(&format!("{line} --timeout 60s")).output());
+    let mut commands =
+        cases.each_ref().map(|(line, _)| cluster.command(&format!("{line} --timeout 60s")).spawn().unwrap());
+    for command in &mut commands {
+        let pid = command.id().unwrap();
+        let has_connected = async || has_tcp_socket(pid) || command.try_wait().unwrap().is_some();
+        eventually("the command connects or ends", has_connected).await;
+    }
     // The stall must outlast the 3 seconds that a handshake may take.
     sleep(Duration::from_secs(5)).await;
     cluster.resume(1);
 
     for ((line, code), command) in cases.into_iter().zip(commands) {
-        let output = command.await.unwrap();
+        let output = command.wait_with_output().await.unwrap();
         assert_eq!(output.status.code(), Some(code), "{line}: {}", text(&output.stderr));
     }
 }
