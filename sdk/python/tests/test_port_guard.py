@@ -169,7 +169,8 @@ def test_a_waiting_service_registers_only_once_it_has_the_port(registry, program
     owner = program(f"start private {HOST} {port}", f"serve secret {HOST} {port}")
     service = program(f"start public {HOST} {port}")
     owner.process.kill()
-    time.sleep(LOADING)
+    owner.process.wait()
+    service.do("await_looks")
     assert sent_about(registry, "public") == [], "the owner may only be restarting"
 
     service.do(f"serve public {HOST} {port}")
@@ -194,18 +195,17 @@ def test_a_service_that_waits_for_the_cpu_is_not_idle(registry, program, port):
 def test_the_socket_of_a_multiprocessing_manager_serves_no_requests(registry, program, port):
     program(f"serve secret {HOST} {port}")
     add_node(registry, "private", HOST, port)
-    service = program("start_manager", f"start public {HOST} {port}")
-    time.sleep(LOADING)
+    service = program("start_manager", f"start public {HOST} {port}", "await_looks")
     assert sent_about(registry, "public") == []
     service.fail(f"serve public {HOST} {port}")
 
 
 @pytest.mark.parametrize("listens", ["first", "last", "in between"])
 def test_one_server_registers_in_several_namespaces(registry, program, port, listens):
+    registry.ttl_seconds = 1
     steps = [f"start shop {HOST} {port}", f"start blog {HOST} {port}"]
     steps.insert({"first": 0, "in between": 1, "last": 2}[listens], f"serve both {HOST} {port}")
-    server = program(*steps)
-    time.sleep(LOADING)
+    server = program(*steps, "await_looks")
     assert (namespaces(registry), server.log()) == ({"shop", "blog"}, "")
 
     command = program(f"start shop {HOST} {port}", f"start blog {HOST} {port}")
@@ -280,8 +280,7 @@ def test_a_service_behind_nginx_registers_without_a_warning(cluster, processes, 
     token = cluster.token(namespace, "register", "--ns", namespace) if is_limited else TOKEN
 
     service = Program(processes, ",".join(cluster.urls), token)
-    service.do("limits 600 600", "warn_after 600", f"start {namespace} {host} 8000")
-    time.sleep(LOADING)
+    service.do("limits 600 600", "warn_after 600", f"start {namespace} {host} 8000", "await_looks")
     assert namespace not in [found["name"] for found in cluster.call("upstream/namespace/list")]
 
     service.do(f"serve shop {host} 8001")
@@ -307,13 +306,13 @@ def test_a_mapped_port_is_unrelated_to_the_same_port_here(registry, program, por
 
 @pytest.mark.parametrize("then", [[], [f"serve shop {HOST} 0"]], ids=["script", "tunnel or forwarded port"])
 def test_a_port_that_no_other_namespace_has_is_registered_immediately(registry, program, port, then):
+    registry.ttl_seconds = 1
     program(f"serve other {HOST} {port}")
     add_node(registry, "private", "127.0.0.2", port)
     script = program(f"start shop {HOST} {port}", f"start blog {HOST} {port}")
     assert namespaces(registry) == {"private", "shop", "blog"}
 
-    script.do(*then)
-    time.sleep(LOADING)
+    script.do(*then, "await_looks")
     assert (namespaces(registry), script.log()) == ({"private", "shop", "blog"}, "")
 
 

@@ -3,11 +3,13 @@
 import hashlib
 import multiprocessing
 import os
+import queue
 import socket
 import subprocess
 import sys
 import threading
 import time
+from collections import Counter
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from kengerkit import KengerClient, ServiceRegistry
@@ -62,6 +64,21 @@ def warn_after(seconds):
     from kengerkit import _port_guard
 
     _port_guard.WARN_AFTER = float(seconds)
+
+
+def await_looks():
+    """Waits until each registration has looked at its port several more times. It acts on a look before the next."""
+    from kengerkit._port_guard import PortGuard
+
+    lookers = queue.Queue()
+    look = PortGuard.look
+    PortGuard.look = lambda guard: lookers.put(threading.current_thread()) or look(guard)
+
+    threads = [thread for thread in threading.enumerate() if thread.name == "kengerkit"]
+    looks = Counter()
+    while min(looks[thread] for thread in threads) < 5:
+        looks[lookers.get(timeout=60)] += 1
+    PortGuard.look = look
 
 
 def start_manager():
