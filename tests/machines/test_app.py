@@ -160,8 +160,9 @@ def test_an_application_that_locks_its_data(lab, machine):
 
         # The SSH connection is lost while no version runs.
         machine.sh("mkfifo /tmp/terminal")
-        hang_up = ">/tmp/terminal 2>&1 & grep -m 1 ^running /tmp/terminal; kill -HUP $!; wait $!"
-        deploy(machine, "v4", f"--before 'sleep 2' {hang_up}", "locks")
+        hang_up = ">/tmp/terminal 2>&1 & grep -m 1 ^running /tmp/terminal; kill -HUP $!"
+        before = f"--before 'until [ -e {STATE}/hung-up ]; do sleep 0.2; done; sleep 2'"
+        deploy(machine, "v4", f"{before} {hang_up}; touch {STATE}/hung-up; wait $!", "locks")
         assert machine.runs_only("v4")
 
     assert "starting v4 again" in deploy(machine, "v5", mode="short-lived", code=76)
