@@ -85,7 +85,7 @@ def test_a_rollback_does_not_wait_for_a_gateway_before_it_acts(start, kenger):
     notes = start(alone())
     notes.edit("v2")
     notes.release("--now")
-    with kenger.without_gateway():
-        output = notes.release("--rollback")
-    assert output.index("stopping") < output.index("the errors that visitors get are not checked")
+    with kenger.without_gateway(), notes.spawn("stopping", "--rollback") as process:
+        rest = process.stdout.read()
+    assert (process.returncode, "the errors that visitors get are not checked" in rest) == (0, True), rest
     notes.expect("v1")
