@@ -28,7 +28,7 @@ pub(super) fn of_release(
         notes.push(Note::Plain("the version is unchanged, so there is no rollout".to_owned()));
     }
     notes.extend(about_replicas(situation, change));
-    notes.extend(circular_jobs(situation, plan));
+    notes.extend(obstacles_to_declarations(situation, plan));
     notes.extend(waits_for_dependencies(situation, plan));
     notes.extend(outdated_services(situation, plan));
     notes.extend(missing_migrations(situation, plan));
@@ -104,15 +104,21 @@ fn about_replicas(
     })
 }
 
-/// Compose would reject the line that makes these one-shots jobs.
-fn circular_jobs(Situation { project, service, .. }: &Situation<'_>, plan: &Plan) -> Vec<Note> {
-    let circular = plan.parts.iter().filter(|(name, part)| {
-        matches!(part, Part { role: Role::OneShot, reason: Reason::Guess(_), .. })
-            && project.depends_on(name, service)
-    });
-    circular
-        .map(|(name, _)| Note::Plain(format!("To become a job, {name} must no longer depend on {service}")))
-        .collect()
+/// Names the further edits without which Compose would reject the line that settles a guess.
+fn obstacles_to_declarations(Situation { project, service, .. }: &Situation<'_>, plan: &Plan) -> Vec<Note> {
+    let mut notes = Vec::new();
+    for (name, part) in plan.parts.iter().filter(|(_, part)| matches!(part.reason, Reason::Guess(_))) {
+        if part.role == Role::OneShot && project.depends_on(name, service) {
+            notes.push(format!("To become a job, {name} must no longer depend on {service}"));
+        }
+
+        let required = project.dependants_of(name).filter(|(_, demand)| demand.is_required());
+        let dependants = Vec::from_iter(required.map(|(dependant, _)| dependant)).join(", ");
+        if !dependants.is_empty() {
+            notes.push(format!("To be left alone, {name} must also leave the depends_on of {dependants}"));
+        }
+    }
+    notes.into_iter().map(Note::Plain).collect()
 }
 
 /// The file does not tell a back end from a worker that is only listed in a `depends_on`.
