@@ -103,7 +103,8 @@ async fn await_migration(attempt: &mut Attempt<'_>, failed: &Step, failure: &Fai
         return Ok(false);
     }
     say(&format!(
-        "{subject} has failed while {} was running, so it is repeated once that has ended",
+        "{subject} has failed while {} was running, so it is repeated once that has ended. If it is a worker, end the \
+         wait with `docker stop`",
         names(&late)
     ));
     // However they end, because the version may have recovered meanwhile.

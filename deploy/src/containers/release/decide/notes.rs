@@ -5,7 +5,7 @@ use kenger_types::text;
 use super::situation::{Generations, Situation};
 use crate::CommandError;
 use crate::containers::release::plan::role::{Guess, Part, Reason, Role};
-use crate::containers::release::plan::step::{Need, Step};
+use crate::containers::release::plan::step::{Need, ONE_SHOTS_WAIT_MAX, Step};
 use crate::containers::release::plan::{Change, DATA_WARNING, Goal, Note, Origin, Plan, WayBack};
 use crate::containers::release::project::definition::Order;
 use crate::containers::release::snapshot::{Instance, Lack, Replaced};
@@ -18,7 +18,7 @@ pub(super) fn of_release(
 ) -> Vec<Note> {
     let Situation { project, service, definition, .. } = situation;
     let change = &plan.change;
-    let mut notes = Vec::new();
+    let mut notes = Vec::from_iter(wait_for_one_shots(plan));
     if let Some(sidecar) = changed_sidecar {
         notes.push(Note::Plain(format!(
             "the sidecar {sidecar} has changed, so {service} is replaced with it"
@@ -119,6 +119,18 @@ fn obstacles_to_declarations(Situation { project, service, .. }: &Situation<'_>,
         }
     }
     notes.into_iter().map(Note::Plain).collect()
+}
+
+/// A worker that had crashed looks like a one-shot, and then makes this wait as long as it can be.
+fn wait_for_one_shots(plan: &Plan) -> Option<Note> {
+    let names = [plan.companions.one_shots.as_slice(), &plan.bookkeeping.guessed_jobs].concat().join(", ");
+    let delays_way_back = plan.change.order == Order::StopFirst && !matches!(plan.way_back, WayBack::None);
+    (delays_way_back && !names.is_empty()).then(|| {
+        Note::Plain(format!(
+            "If it fails while {names} runs, it gets a second try once that has ended. Requests may wait up to {} minutes for that",
+            ONE_SHOTS_WAIT_MAX.as_secs() / 60
+        ))
+    })
 }
 
 /// The file does not tell a back end from a worker that is only listed in a `depends_on`.
