@@ -61,6 +61,14 @@ def test_a_dry_run_changes_nothing_and_prints_the_plan_of_the_release(start, lay
     assert "add --again" in dry_run(notes, code=73)
 
 
+def test_the_plan_names_a_service_with_a_profile_that_has_never_run(start):
+    notes = start(lambda web: alone()(web) | {"seed": part(web, profiles=["manual"])}, writes=False)
+    notes.edit("v2")
+    output = notes.release("--now")
+    assert ("seed  left alone  its profile is inactive" in output, output.count("seed")) == (True, 1)
+    assert notes.ids("seed") == set()
+
+
 def test_a_dry_run_says_what_only_a_pull_or_a_new_volume_would_show(start):
     notes = start(alone(None), writes=False, networks={"private": {}})
     image = f"{PREFIX}-unbuilt-{notes.namespace}"

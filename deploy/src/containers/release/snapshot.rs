@@ -39,6 +39,8 @@ impl Observation {
 pub(super) struct Snapshot {
     /// With the services that `docker compose up` would start, and those of other profiles that run.
     pub(super) project: Project,
+    /// The file's other services. A rollback does not ask for them.
+    pub(super) inactive: Vec<String>,
     pub(super) containers: Vec<Instance>,
     /// By the names in the file, the ids of the images that the engine has.
     pub(super) images: BTreeMap<String, String>,

@@ -216,7 +216,7 @@ fn outdated_services(situation: &Situation<'_>, plan: &Plan) -> Vec<Note> {
 fn difference(situation: &Situation<'_>, name: &str, part: Part) -> Option<&'static str> {
     let Situation { snapshot, project, .. } = situation;
     match snapshot.containers_of(name).first() {
-        _ if part.changes => None,
+        _ if part.changes || snapshot.inactive.iter().any(|inactive| inactive == name) => None,
         None if part.reason == Reason::NeededAndDown || project.definition(name).is_inactive => None,
         None => Some("has no container"),
         Some(_) if !situation.is_outdated(name) => None,

@@ -39,6 +39,8 @@ impl Scope {
             };
             parts.insert(name.to_owned(), Part { role, reason, changes });
         }
+        let inactive = Part { role: Role::LeftAlone, reason: Reason::InactiveProfile, changes: false };
+        parts.extend(situation.snapshot.inactive.iter().map(|name| (name.clone(), inactive)));
 
         let changing = |roles: &[Role]| {
             let found = parts.iter().filter(|(_, part)| part.changes && roles.contains(&part.role));

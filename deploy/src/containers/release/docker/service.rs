@@ -58,6 +58,15 @@ impl<'a> Service<'a> {
         }
     }
 
+    /// Returns the names of the file's other services, which only a profile enables.
+    pub(crate) async fn inactive_services(&self) -> Vec<String> {
+        let command = self.flags.command(&["--profile=*", "config", "--services"]);
+        let output = self.host.docker_quietly(&command).await.unwrap_or_default();
+        // The other lines are warnings.
+        let names = output.lines().filter(|line| !line.is_empty() && !line.contains(' '));
+        names.filter(|name| !self.project.services.contains_key(*name)).map(str::to_owned).collect()
+    }
+
     /// A service that Compose cannot read, for example without its `env_file`, does not prevent this one's release.
     async fn read_project(&self, names: &[&str]) -> Project {
         let command = self.flags.command(&[&["config", "--format=json"], names].concat());

@@ -36,7 +36,9 @@ pub(super) async fn look(
     let mut forecast = Forecast::default();
     let mut sample = Sample::default();
     let mut model = None;
+    let mut inactive = Vec::new();
     if !session.request.rollback {
+        inactive = service.inactive_services().await;
         forecast = Forecast::ask(service, &inventory).await?;
         (sample, model) = sample::examine(service, &mut inventory, &forecast, taken).await?;
     }
@@ -48,6 +50,7 @@ pub(super) async fn look(
     }
     let snapshot = Snapshot {
         project: service.project.clone(),
+        inactive,
         containers,
         images: inventory.tags.clone(),
         disturbed: forecast.disturbed,
