@@ -80,8 +80,13 @@ impl Scope {
             [(Role::Dependency, dependencies), (Role::Sidecar, sidecars), (Role::Worker, workers)]
         {
             for name in names {
-                let changes = target.companions.get(name).is_some_and(|fate| *fate != Fate::Lost);
-                let reason = if changes { Reason::ChangedWithRelease } else { Reason::Unrestorable };
+                let (reason, changes) = match target.companions.get(name) {
+                    None | Some(Fate::Lost) => (Reason::Unrestorable, false),
+                    Some(Fate::Present) if role == Role::Worker && keeps_running(situation, name) => {
+                        (Reason::RunsTarget, false)
+                    }
+                    Some(_) => (Reason::ChangedWithRelease, true),
+                };
                 parts.insert(name.clone(), Part { role, reason, changes });
             }
         }
@@ -207,6 +212,12 @@ fn runs_again(
         let is_retry = has_run_for_version && !situation.existing.iter().any(|own| own.has_version(version));
         has_failed || is_retry || containers.is_empty() || situation.is_outdated(name)
     }
+}
+
+/// Returns true if a service runs, and does not live in the namespaces of a container that may be replaced.
+fn keeps_running(Situation { project, snapshot, .. }: &Situation<'_>, name: &str) -> bool {
+    snapshot.containers_of(name).iter().all(|container| container.is_running())
+        && !project.definition(name).refers_to_containers()
 }
 
 /// Sorts the services that keep running into dependencies and workers, and adds all sidecars.

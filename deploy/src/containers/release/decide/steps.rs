@@ -3,7 +3,7 @@
 use super::scope::Scope;
 use super::situation::{Generations, Situation};
 use crate::containers::release::plan::Change;
-use crate::containers::release::plan::role::Companions;
+use crate::containers::release::plan::role::{Companions, Reason};
 use crate::containers::release::plan::step::{Action, JOB_RESTARTS_MAX, Need, Step, Steps, guessed_jobs};
 use crate::containers::release::project::definition::Order;
 use crate::containers::release::snapshot::{Kind, names};
@@ -50,6 +50,11 @@ pub(super) fn of_rollback(situation: &Situation<'_>, scope: &Scope, change: &Cha
     match change.order {
         Order::StopFirst => schedule.stop_first(),
         Order::StartFirst => schedule.start_first(),
+    }
+    for step in schedule.steps.await_ready.iter_mut().chain(&mut schedule.steps.clean_up) {
+        if let Step::BringAlong(names) | Step::Follow(names) = step {
+            names.retain(|name| scope.parts.get(name).is_none_or(|part| part.reason != Reason::RunsTarget));
+        }
     }
     if !change.is_idle() {
         schedule.steps.setup.push(Step::CountVisitors);

@@ -41,6 +41,8 @@ pub(crate) enum Reason {
     NeverCreated,
     ChangedWithRelease,
     NotInRelease,
+    /// A worker that a rollback need not restore.
+    RunsTarget,
     Unrestorable,
     RanWithRelease,
     Guess(Guess),

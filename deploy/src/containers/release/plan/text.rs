@@ -86,6 +86,9 @@ impl Plan {
             }
             Step::AwaitEarlierJobs(names) => format!("let {} end", names.join(", ")),
             Step::StopWorkers(names) => format!("stop {}, while {service} still serves", names.join(", ")),
+            Step::HoldRequests if !self.change.needs_start => {
+                format!("let new requests wait unless {service} is ready")
+            }
             Step::HoldRequests => match self.dependants(|dependant| dependant.pause.is_some()) {
                 Some(names) => format!("let new requests wait, also those for {names}"),
                 None => "let new requests wait".to_owned(),
@@ -190,6 +193,7 @@ fn reason(reason: Reason) -> String {
         Reason::NeverCreated => "it has no container",
         Reason::ChangedWithRelease => "the last release has changed it",
         Reason::NotInRelease => "the last release has not replaced it",
+        Reason::RunsTarget => "it runs that version already",
         Reason::Unrestorable => "its record, its image or a copied file is missing",
         Reason::RanWithRelease => "a rollback runs no job or one-shot",
         Reason::Guess(guess) => return format!("a guess: {}", evidence(guess)),
