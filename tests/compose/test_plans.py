@@ -190,6 +190,32 @@ def test_a_pruned_one_shot_runs_again_only_with_a_record_of_its_command(start):
     assert "init may be a migration" in release_after_prune("v4")
     assert notes.ids("init") == set()
 
+    notes.edit("v5", "crash")
+    assert "init has no container, and has not run" in notes.release(code=76)
+
+
+def test_a_pruned_one_shot_runs_again_after_a_release_that_has_kept_it(start):
+    def layout(init):
+        def services(web):
+            shared = with_init()(web) | {"static": part(web, command="true")}
+            return shared | {"init": shared["init"] | {"environment": {"NAME": init, "REDIS": "db"}}}
+
+        return services
+
+    notes = start_and_migrate(start, layout("v1"))
+    for name in ["v2", "v3"]:
+        notes.layout = layout("v2")
+        notes.edit(name)
+        output = notes.release("--now")
+        await_exit(notes)
+    assert "one-shot, kept" in output
+
+    notes.compose("rm", "--force", "init", "static")
+    notes.layout = layout("v4")
+    notes.edit("v4")
+    notes.release("--now")
+    eventually(lambda: notes.read("schema"), ["v1", "v2", "v4"])
+
 
 @pytest.mark.parametrize("name", ["v2", "v3"], ids=["only the limit changes", "with the next version"])
 def test_a_one_shot_that_ran_out_of_memory_runs_again(start, name):

@@ -11,6 +11,7 @@ use crate::Result;
 use crate::containers::container::Container;
 use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::docker::service::names;
+use crate::containers::release::plan::role::{Guess, Reason};
 use crate::containers::release::plan::step::JOB_RESTARTS_MAX;
 use crate::process::terminal::{remark, say, warn};
 
@@ -73,6 +74,13 @@ pub(super) async fn await_end(attempt: &mut Attempt<'_>, one_shots: &[Container]
 
 /// Names those that may be why the new version has failed.
 pub(super) async fn name_suspects(attempt: &Attempt<'_>) -> Result<()> {
+    for (name, _) in
+        attempt.plan.parts.iter().filter(|(_, part)| part.reason == Reason::Guess(Guess::HasNoContainer))
+    {
+        warn(&format!(
+            "{name} has no container, and has not run. If it is a migration, that may be the cause"
+        ));
+    }
     for container in started(attempt).await? {
         if let Some(problem) = problem(&container) {
             remark(&attempt.service().last_log_lines(&container).await);

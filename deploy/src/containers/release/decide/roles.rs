@@ -144,7 +144,8 @@ impl Other<'_> {
         if self.any(Instance::is_active) {
             self.guess_while_active()
         } else if self.containers.is_empty() {
-            let command = self.last_run.and_then(|last| last.commands.get(self.name));
+            let last = self.situation.snapshot.records.last_one_shots.as_ref();
+            let command = last.and_then(|last| last.commands.get(self.name));
             match command == Some(&self.definition.command_line()) {
                 true => (Role::OneShot, Guess::WasRemoved),
                 false => (Role::LeftAlone, Guess::HasNoContainer),

@@ -168,7 +168,11 @@ impl Scope {
             // A repeated command may run fewer of them.
             Some(last) if names.is_empty() || last.version == *version => last.clone(),
             None if names.is_empty() => return None,
-            _ => LastOneShots::new(version.clone()),
+            None => LastOneShots::new(version.clone()),
+            // One that this release keeps may be pruned afterwards.
+            Some(last) => {
+                LastOneShots { commands: last.commands.clone(), ..LastOneShots::new(version.clone()) }
+            }
         };
 
         record.retain(|name| self.parts.get(name).is_some_and(|part| part.role == Role::OneShot));

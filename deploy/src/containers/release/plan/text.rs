@@ -209,7 +209,7 @@ fn evidence(guess: Guess) -> &'static str {
         Guess::HasFailed => "it has failed",
         Guess::RanOutOfMemory => "it was killed for lack of memory",
         Guess::WasOneShot => "the last release has started it as a one-shot",
-        Guess::WasRemoved => "its container is gone, but the last release has run it",
+        Guess::WasRemoved => "its container is gone, but a release has run it",
         Guess::WasStopped => "it was stopped",
         Guess::HasNoContainer => "it has no container",
         Guess::IsNeededAndDown => "it is in a depends_on, and does not run",

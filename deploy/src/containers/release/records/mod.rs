@@ -47,8 +47,9 @@ pub(super) struct LastOneShots {
     pub(super) version: ServiceVersion,
     #[serde(default)]
     pub(super) names: Vec<String>,
-    /// Only with its command does one run again after its container was removed. Release 0.10 records none of the following, and its
-    /// guide advised removing the container of one that must not run again.
+    /// Only with its command does one run again after its container was removed. This also has those that an earlier release has run
+    /// and this one has kept. Release 0.10 records none of the following, and its guide advised removing the container of one that must
+    /// not run again.
     #[serde(default)]
     pub(super) commands: BTreeMap<String, Vec<String>>,
     /// Those that had failed before the release, as a crashed worker has.
