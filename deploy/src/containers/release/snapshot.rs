@@ -110,6 +110,8 @@ pub(super) struct Instance {
     pub(super) hash: String,
     pub(super) freshness: Freshness,
     pub(super) has_node: bool,
+    /// A build has dropped its image.
+    pub(super) lacks_image: bool,
     #[serde(flatten)]
     pub(super) template: Template,
 }

@@ -19,6 +19,7 @@ pub(super) fn of_release(
     let Situation { project, service, definition, .. } = situation;
     let change = &plan.change;
     let mut notes = Vec::from_iter(wait_for_one_shots(plan));
+    notes.extend(saved_image(situation, plan));
     if let Some(sidecar) = changed_sidecar {
         notes.push(Note::Plain(format!(
             "the sidecar {sidecar} has changed, so {service} is replaced with it"
@@ -119,6 +120,19 @@ fn obstacles_to_declarations(Situation { project, service, .. }: &Situation<'_>,
         }
     }
     notes.into_iter().map(Note::Plain).collect()
+}
+
+/// It precedes the steps, and can take longer than all of them.
+fn saved_image(Situation { project, definition, existing, .. }: &Situation<'_>, plan: &Plan) -> Option<Note> {
+    let WayBack::Containers { names, .. } = &plan.way_back else { return None };
+    let first = existing.iter().find(|container| names.contains(&container.name))?;
+    let has_own_files = plan.change.order == Order::StopFirst && project.copied_file(definition).is_some();
+    (first.lacks_image || has_own_files).then(|| {
+        Note::Plain(format!(
+            "To be able to go back, the release first makes an image of {}. That can take minutes",
+            first.name
+        ))
+    })
 }
 
 /// A worker that had crashed looks like a one-shot, and then makes this wait as long as it can be.

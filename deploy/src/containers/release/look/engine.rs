@@ -113,6 +113,7 @@ impl Inventory {
             stop_seconds: container.stop_timeout().as_secs(),
             hash: container.compose_label("config-hash").unwrap_or_default().to_owned(),
             has_node: node.is_some(),
+            lacks_image: !self.images.contains_key(&container.image),
             template,
             ..Instance::default()
         }
