@@ -75,6 +75,9 @@ impl Scope {
             let reason = if has_run { Reason::RanWithRelease } else { Reason::NotInRelease };
             parts.insert(name.to_owned(), Part { role: Role::LeftAlone, reason, changes: false });
         }
+        // A service that has yet to return waits for its dependencies, even for those that run.
+        let is_back = !situation.existing.is_empty()
+            && situation.existing.iter().all(|own| own.is_running() && target.present.contains(&own.name));
         let Companions { dependencies, sidecars, workers, .. } = &companions;
         for (role, names) in
             [(Role::Dependency, dependencies), (Role::Sidecar, sidecars), (Role::Worker, workers)]
@@ -82,7 +85,9 @@ impl Scope {
             for name in names {
                 let (reason, changes) = match target.companions.get(name) {
                     None | Some(Fate::Lost) => (Reason::Unrestorable, false),
-                    Some(Fate::Present) if role == Role::Worker && keeps_running(situation, name) => {
+                    Some(Fate::Present)
+                        if (role == Role::Worker || is_back) && keeps_running(situation, name) =>
+                    {
                         (Reason::RunsTarget, false)
                     }
                     Some(_) => (Reason::ChangedWithRelease, true),

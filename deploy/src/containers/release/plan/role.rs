@@ -41,7 +41,7 @@ pub(crate) enum Reason {
     NeverCreated,
     ChangedWithRelease,
     NotInRelease,
-    /// A worker that a rollback need not restore.
+    /// A companion that a rollback need not restore.
     RunsTarget,
     Unrestorable,
     RanWithRelease,
