@@ -20,6 +20,7 @@ pub(super) fn of_release(
     let change = &plan.change;
     let mut notes = Vec::from_iter(wait_for_one_shots(plan));
     notes.extend(saved_image(situation, plan));
+    notes.extend(aborted_rollout(situation, plan));
     if let Some(sidecar) = changed_sidecar {
         notes.push(Note::Plain(format!(
             "the sidecar {sidecar} has changed, so {service} is replaced with it"
@@ -122,6 +123,13 @@ fn obstacles_to_declarations(Situation { project, service, .. }: &Situation<'_>,
     notes.into_iter().map(Note::Plain).collect()
 }
 
+/// Without the version, it is unknown whether the active rollout is a rival.
+fn aborted_rollout(Situation { request, snapshot, .. }: &Situation<'_>, plan: &Plan) -> Option<Note> {
+    let is_certain = snapshot.sample.template.version.is_some() || request.replace;
+    let rival = snapshot.namespace.active_rollout().filter(|_| plan.options.replace && is_certain)?;
+    Some(Note::Plain(format!("This release aborts the rollout of {}", rival.to)))
+}
+
 /// It precedes the steps, and can take longer than all of them.
 fn saved_image(Situation { project, definition, existing, .. }: &Situation<'_>, plan: &Plan) -> Option<Note> {
     let WayBack::Containers { names, .. } = &plan.way_back else { return None };
@@ -137,7 +145,7 @@ fn saved_image(Situation { project, definition, existing, .. }: &Situation<'_>, 
 
 /// A worker that had crashed looks like a one-shot, and then makes this wait as long as it can be.
 fn wait_for_one_shots(plan: &Plan) -> Option<Note> {
-    let names = [plan.companions.one_shots.as_slice(), &plan.bookkeeping.guessed_jobs].concat().join(", ");
+    let names = [plan.companions.one_shots.as_slice(), &plan.bookkeeping.guessed_jobs].concat().join(" or ");
     let delays_way_back = plan.change.order == Order::StopFirst && !matches!(plan.way_back, WayBack::None);
     (delays_way_back && !names.is_empty()).then(|| {
         Note::Plain(format!(
@@ -277,7 +285,7 @@ fn obstacle(lack: &Lack) -> String {
 }
 
 /// For a dry run. A release gets what it lacks instead.
-fn unknowns(Situation { snapshot, project, service, .. }: &Situation<'_>, plan: &Plan) -> Vec<Note> {
+fn unknowns(Situation { request, snapshot, project, service, .. }: &Situation<'_>, plan: &Plan) -> Vec<Note> {
     let own = snapshot.sample.lacks.iter().map(|lack| {
         let assumption = if matches!(lack, Lack::Image(_)) {
             ". This plan assumes a new image without a new VOLUME"
@@ -298,7 +306,10 @@ fn unknowns(Situation { snapshot, project, service, .. }: &Situation<'_>, plan: 
         (snapshot.image_id_of(name).is_none() && image != project.image_of(service))
             .then(|| format!("Unknown without a pull or build of {image}: whether {name} can start"))
     });
-    let rival = snapshot.namespace.active_rollout().filter(|_| snapshot.sample.template.version.is_none());
+    let rival = snapshot
+        .namespace
+        .active_rollout()
+        .filter(|_| snapshot.sample.template.version.is_none() && !request.replace);
     let rival = rival.map(|rival| {
         format!("The rollout of {} has not ended, so another version may need --replace", rival.to)
     });
