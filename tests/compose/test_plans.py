@@ -309,11 +309,12 @@ def test_a_canary_does_not_wait_for_ever(start):
     assert (notes.kenger.request(notes.namespace), notes.inspect(".State.Status", "init")) == ((200, "v2"), "running")
 
 
-def test_a_crashed_worker_that_a_release_has_repaired_goes_back_with_the_next(start):
-    def layout(web):
-        return alone()(web) | {"worker": part(web, command=["sh", "-c", "test $$NAME != v1 && exec sleep 3600"])}
+def with_worker_that_crashes_in_v1(web):
+    return alone()(web) | {"worker": part(web, command=["sh", "-c", "test $$NAME != v1 && exec sleep 3600"])}
 
-    notes = start(layout)
+
+def test_a_crashed_worker_that_a_release_has_repaired_goes_back_with_the_next(start):
+    notes = start(with_worker_that_crashes_in_v1)
     await_exit(notes, "worker")
     notes.edit("v2")
     notes.release()
@@ -323,6 +324,18 @@ def test_a_crashed_worker_that_a_release_has_repaired_goes_back_with_the_next(st
         assert "is repeated" not in notes.release(code=76)
     assert [name_of(notes, service) for service in ["web", "worker"]] == ["v2", "v2"]
     assert (notes.inspect(".State.Status", "worker"), notes.failures) == ("running", [])
+
+
+def test_stopping_a_crashed_worker_ends_the_wait_for_it(start):
+    notes = start(with_worker_that_crashes_in_v1)
+    await_exit(notes, "worker")
+    notes.edit("v2", "crash")
+    with notes.spawn("end the wait with `docker stop`") as process:
+        notes.compose("stop", "worker")
+        output = process.stdout.read()
+    assert (process.returncode, name_of(notes, "web")) == (76, "v1"), output
+    assert "worker-1 was stopped, and stays so" in output
+    assert "has not ended" not in output
 
 
 def test_a_worker_that_was_stopped_and_has_exited_with_0_starts_as_with_up(start):

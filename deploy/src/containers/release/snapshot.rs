@@ -167,6 +167,13 @@ impl Instance {
     }
 }
 
+/// Returns true for what a shell reports after the signals of `docker stop`.
+pub(super) fn is_exit_by_stop(exit_code: i64, oom_killed: bool) -> bool {
+    const SIGKILL_EXIT_CODE: i64 = 137;
+    const SIGTERM_EXIT_CODE: i64 = 143;
+    exit_code == SIGTERM_EXIT_CODE || (exit_code == SIGKILL_EXIT_CODE && !oom_killed)
+}
+
 pub(super) fn names(containers: &[&Instance]) -> Vec<String> {
     containers.iter().map(|container| container.name.clone()).collect()
 }

@@ -13,6 +13,7 @@ use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::docker::service::names;
 use crate::containers::release::plan::role::{Guess, Reason};
 use crate::containers::release::plan::step::JOB_RESTARTS_MAX;
+use crate::containers::release::snapshot::is_exit_by_stop;
 use crate::process::terminal::{remark, say, warn};
 
 pub(super) async fn start(attempt: &mut Attempt<'_>, services: &[String]) -> Result<()> {
@@ -82,7 +83,13 @@ pub(super) async fn name_suspects(attempt: &Attempt<'_>) -> Result<()> {
         ));
     }
     for container in started(attempt).await? {
-        if let Some(problem) = problem(&container) {
+        if !container.is_active() && is_exit_by_stop(container.state.exit_code, container.state.oom_killed) {
+            warn(&format!(
+                "{} was stopped, and stays so. If it is a worker, run `{}` once the file names a good version",
+                container.name(),
+                attempt.service().flags.compose_line(&["up", "-d", "--no-deps", container.service()])
+            ));
+        } else if let Some(problem) = problem(&container) {
             remark(&attempt.service().last_log_lines(&container).await);
             warn(&format!("{problem}, which may be the cause. The next release runs it again"));
         } else if container.is_active() {

@@ -6,11 +6,8 @@ use crate::containers::release::plan::role::{Guess, Reason, Role};
 use crate::containers::release::plan::step::Action;
 use crate::containers::release::project::definition::{Definition, Dependency, Order};
 use crate::containers::release::records::LastOneShots;
-use crate::containers::release::snapshot::Instance;
+use crate::containers::release::snapshot::{Instance, is_exit_by_stop};
 
-/// What a shell reports after the signals of `docker stop`.
-const SIGKILL_EXIT_CODE: i64 = 137;
-const SIGTERM_EXIT_CODE: i64 = 143;
 /// A service that a release has started as a one-shot remains one while it is migrating, or is restarted after failures. One that runs
 /// longer was a worker that had been stopped.
 const ONE_SHOT_RUN_MAX_MINUTES: u64 = 60;
@@ -188,8 +185,7 @@ impl Other<'_> {
             && self.any(|container| {
                 container.restarts_always
                     || container.status == "paused"
-                    || container.exit_code == SIGTERM_EXIT_CODE
-                    || (container.exit_code == SIGKILL_EXIT_CODE && !container.oom_killed)
+                    || is_exit_by_stop(container.exit_code, container.oom_killed)
             })
     }
 
