@@ -8,10 +8,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use common::feed::{
-    FOREIGN, HEAD, OURS, bookmark, bookmark_of, change, cut, event, leader_lost, open, snapshot,
+    FOREIGN, HEAD, OURS, bookmark, bookmark_of, change, cut, event, leader_lost, open, open_with_keepalive,
+    snapshot,
 };
 use common::{Member, Reply, Request, client, error, nobody, raw_reply};
 use kenger_sdk::{DisconnectReason, Watch, WatchEvent, WatchOptions};
+use kenger_testkit::Poller;
 use kenger_types::policy::Policy;
 use kenger_types::resource::{Resource, ResourceKey, Spec};
 use kenger_types::{ClusterId, ErrorCode, FeedDigest, Revision, Timestamp};
@@ -180,7 +182,7 @@ async fn the_watch_uses_another_member_while_the_leader_is_unreachable() {
 }
 
 /// Returns a follower that redirects requests for the leader's feed to `leader`, and answers others with its own
-/// feed.
+/// feed. That stream does not become overdue, so only a leader can replace it.
 async fn follower_of(leader: &Arc<Mutex<String>>, events: Vec<String>) -> Member {
     let leader = Arc::clone(leader);
     Member::start(move |_, request: &Request| {
@@ -188,7 +190,7 @@ async fn follower_of(leader: &Arc<Mutex<String>>, events: Vec<String>) -> Member
             let location = format!("location: {}/api/upstream/watch\r\n", leader.lock().unwrap());
             raw_reply(307, &location, b"")
         } else {
-            open(&events)
+            open_with_keepalive(TIMEOUT, &events)
         }
     })
     .await
@@ -240,9 +242,11 @@ async fn the_leader_of_another_cluster_does_not_replace_the_present_stream() {
     let mut watch = watch(&[&follower], WatchOptions { from_leader: true, ..WatchOptions::default() });
     assert_eq!(events(&mut watch, 3).await, ["disconnected Connection", "connected", "snapshot 5"]);
     *named.lock().unwrap() = foreign.url();
-    let early = tokio::time::timeout(Duration::from_secs(6), watch.next()).await;
-    assert!(early.is_err(), "{early:?}");
-    assert!(foreign.count() >= 2, "the search was repeated");
+    let poller = Poller::new(TIMEOUT);
+    tokio::select! {
+        event = watch.next() => panic!("the stream did not continue: {event:?}"),
+        () = poller.until("the search is repeated", async || foreign.count() >= 2) => {}
+    }
 }
 
 #[tokio::test]

@@ -1,5 +1,8 @@
 //! Events of the feed, and streams of them.
 
+use std::time::Duration;
+
+use kenger_types::api::header;
 use serde_json::{Value, json};
 
 use super::Reply;
@@ -44,4 +47,10 @@ pub(crate) fn cut(events: &[String]) -> Reply {
 /// Returns a stream that stays open after these events.
 pub(crate) fn open(events: &[String]) -> Reply {
     Reply::Bytes((HEAD.to_owned() + &events.concat()).into_bytes())
+}
+
+/// As [`open`], from a member that announces comments at this interval.
+pub(crate) fn open_with_keepalive(interval: Duration, events: &[String]) -> Reply {
+    let head = format!("{}\r\n{}: {}\r\n\r\n", HEAD.trim_end(), header::KEEPALIVE_MS, interval.as_millis());
+    Reply::Bytes((head + &events.concat()).into_bytes())
 }
