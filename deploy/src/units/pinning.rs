@@ -1,4 +1,4 @@
-//! Applies the [links](super::links) of a version to its arguments, variables, workers and `--before`.
+//! Applies the [links] of a version to its arguments, variables, workers and `--before`.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
