@@ -179,6 +179,8 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
         observer: leader.observer.clone(),
         peers: replica.peers.clone(),
         starts: Arc::clone(starts),
+        obstacles: Arc::clone(&parts.obstacles),
+        incarnation: replica.local.identity.incarnation(),
         addresses: parts.config.own(),
         done: parts.introduced.clone(),
         stop: stop.clone(),

@@ -22,6 +22,8 @@ pub(crate) enum Obstacle {
     MustNotFound(String),
     /// This member begins a new cluster with a backup, but these members have the data of another one.
     OlderData(Vec<MemberId>),
+    /// This member has received the log, but the entry that added it was lost with its leader.
+    NotAdded,
 }
 
 /// Logs what this member waits for, and remembers it for the status.
@@ -54,11 +56,17 @@ impl Obstacles {
         *self.reported.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
+    /// Called when this obstacle does not exist, whatever others do.
+    pub(crate) fn withdraw(&self, obstacle: &Obstacle) {
+        self.reported.lock().unwrap_or_else(PoisonError::into_inner).take_if(|(_, known)| known == obstacle);
+    }
+
     /// Returns what the operator has to do, if this member waits.
     pub(crate) fn instructions(&self) -> Option<String> {
         let reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
         let (_, obstacle) = reported.as_ref()?;
-        let has_joined = !matches!(obstacle, Obstacle::OlderData(_)) && self.identity.cluster().is_some();
+        let has_joined = !matches!(obstacle, Obstacle::OlderData(_) | Obstacle::NotAdded)
+            && self.identity.cluster().is_some();
         (!has_joined).then(|| self.instructions_for(obstacle))
     }
 
@@ -87,6 +95,10 @@ impl Obstacles {
                     members.join(", ")
                 )
             }
+            Obstacle::NotAdded => format!(
+                "the cluster does not list member {me}: its addition was interrupted or undone. It waits to be added \
+                 again. If that does not happen, run `kengerctl member add {me}` with its address"
+            ),
         }
     }
 }

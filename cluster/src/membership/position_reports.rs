@@ -1,18 +1,20 @@
 //! Connects to all other members at the start, so that each can refuse an old data directory before this
 //! member takes part in Raft. After that, reports the directory's position and this member's
-//! addresses once a second. A member that was removed from
-//! the cluster learns it by the answer.
-//! `peer/starts/mod.rs` has the reasons.
+//! addresses once a second. `peer/starts/mod.rs` has the reasons.
+//!
+//! The leader's response says if the cluster does not list this member. That ends a member which once belonged to
+//! the cluster. One whose addition was never committed waits, because the addition is repeated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kenger_types::MemberId;
+use kenger_types::{Incarnation, MemberId};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use super::{Obstacle, Obstacles};
 use crate::config::StaticMember;
 use crate::leader::Observer;
 use crate::peer::{PeerAddress, Peers, Purpose, Refusal, Request, Response, Starts};
@@ -34,6 +36,8 @@ pub(crate) struct PositionReports {
     pub(crate) observer: Observer,
     pub(crate) peers: Peers,
     pub(crate) starts: Arc<Starts>,
+    pub(crate) obstacles: Arc<Obstacles>,
+    pub(crate) incarnation: Incarnation,
     /// The configured addresses of this member.
     pub(crate) addresses: StaticMember,
     /// Cancelled when this member may take part in Raft.
@@ -50,14 +54,29 @@ impl PositionReports {
         let _ = timeout(INTRODUCTION_LIMIT, connecting).await;
         self.done.cancel();
         let mut reported = BTreeMap::new();
+        let mut was_added = false;
         loop {
             tokio::select! {
                 () = self.stop.cancelled() => return,
                 () = tokio::time::sleep(REPORT_INTERVAL) => {}
             }
             self.starts.takes_part();
-            self.report(&mut reported).await;
+            was_added |= self.is_added();
+            if was_added {
+                self.obstacles.withdraw(&Obstacle::NotAdded);
+            }
+            self.report(&mut reported, was_added).await;
         }
+    }
+
+    /// Returns true if the log shows that the addition of this data directory was committed. A member gets its
+    /// vote only after that.
+    fn is_added(&self) -> bool {
+        let metrics = self.observer.metrics();
+        let latest = metrics.membership_config.membership();
+        let votes = latest.voter_ids().any(|voter| voter == metrics.id);
+        let membership = if votes { latest } else { metrics.committed_membership_config.membership() };
+        membership.get_node(&metrics.id).is_some_and(|node| node.incarnation == self.incarnation)
     }
 
     fn others(&self) -> Vec<PeerAddress> {
@@ -67,7 +86,7 @@ impl PositionReports {
     }
 
     /// Reports the position to each member that does not know it yet, and to all while there is no leader.
-    async fn report(&self, reported: &mut BTreeMap<MemberId, Position>) {
+    async fn report(&self, reported: &mut BTreeMap<MemberId, Position>, was_added: bool) {
         let position = self.starts.position();
         let mut others = self.others();
         let has_leader = self.observer.leadership().leader.is_some();
@@ -76,9 +95,10 @@ impl PositionReports {
         let reports = others.iter().map(|to| self.peers.call(to, Purpose::Client, &request, REPORT_TIMEOUT));
         for (other, answer) in others.iter().zip(join_all(reports).await) {
             match answer {
-                Ok(Response::Removed) => {
+                Ok(Response::Removed) if was_added => {
                     self.starts.refused(Refusal::MemberRemoved(self.observer.id()));
                 }
+                Ok(Response::Removed) => self.obstacles.report(Obstacle::NotAdded),
                 Ok(_) => {
                     reported.insert(other.member, position);
                     self.peers.keep_connected(other);

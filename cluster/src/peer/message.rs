@@ -208,7 +208,7 @@ pub(crate) enum Response {
     MembersChanged(Result<MemberProgress, MembershipError>),
     /// To [`Request::Gateways`].
     Gateways(Result<Bytes, ReadError>),
-    /// To [`Request::Position`]: the sender was removed from the cluster.
+    /// To [`Request::Position`]: the cluster does not list the sender.
     Removed,
     /// To [`Request::TlsReport`], as JSON.
     TlsReport(Bytes),

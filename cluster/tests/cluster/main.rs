@@ -8,6 +8,7 @@ mod bootstrap;
 mod failover;
 mod harness;
 mod leases;
+mod lost_additions;
 mod members;
 mod old_copies;
 mod replace;
