@@ -40,6 +40,20 @@ def test_a_version_that_keeps_loading_and_exiting_goes_back(start, layout):
     assert notes.kenger.request(notes.namespace) == (200, "v1")
 
 
+@pytest.mark.parametrize(
+    ("event", "code", "name"),
+    [(["exec", "-T", "backend", "touch", "/go"], 0, "v2"), (["kill", "backend"], 76, "v1")],
+    ids=["listens", "exits"],
+)
+def test_a_ready_proxy_is_judged_only_once_its_back_end_has_loaded(start, event, code, name):
+    notes = start(lambda web: like_frappe(web, "/static"))
+    notes.edit("v2", LATE="yes")
+    with notes.visited(["GET"]), notes.spawn("reaches no server yet", "--start-timeout=3m") as process:
+        notes.compose(*event)
+        output = process.stdout.read()
+    assert (process.returncode, notes.kenger.request(notes.namespace)) == (code, (200, name)), output
+
+
 def test_a_run_that_outlasts_the_earlier_ones_is_not_stopped(start):
     notes = start(alone(**crashing(times=3)))
     notes.edit("v2", LATE="yes")

@@ -12,16 +12,19 @@ use crate::containers::release::docker::service::names;
 use crate::containers::release::plan::{Caution, Plan};
 use crate::process::terminal::{say, warn};
 
-pub(super) async fn judge(attempt: &Attempt<'_>) -> Result<Option<Failure>> {
-    let Attempt { session, plan, .. } = attempt;
+pub(super) async fn judge(attempt: &mut Attempt<'_>) -> Result<Option<Failure>> {
+    let Attempt { session, plan, .. } = *attempt;
     let service = attempt.service();
-    let way_back = attempt.way_back.as_ref().filter(|_| plan.judges);
     let lasting = plan.companions.lasting();
     if let Err(error) = companions::revive(service, &attempt.working(&lasting)).await {
         warn(&error.describe().0);
     }
     let watch = attempt.watch_companions(&lasting).await?;
+    if await_upstream(attempt).await? && attempt.visitors.is_some() {
+        attempt.count_visitors().await;
+    }
 
+    let way_back = attempt.way_back.as_ref().filter(|_| plan.judges);
     let watch_visitors = async {
         attempt.visitors.as_ref()?.find_regression(&session.registry, way_back?.traffic.as_ref()?).await
     };
@@ -45,6 +48,18 @@ pub(super) async fn judge(attempt: &Attempt<'_>) -> Result<Option<Failure>> {
     let failure = watch.finish(service).await?;
     Ok(failure
         .map(|failure| Failure { problem: intended(format!("failed: {}", failure.problem)), ..failure }))
+}
+
+/// Gives the upstream of a proxy time to start. Returns false if it has needed none, or if no test depends on it.
+async fn await_upstream(attempt: &Attempt<'_>) -> Result<bool> {
+    let dependencies = &attempt.plan.companions.dependencies;
+    if dependencies.is_empty() || !attempt.plan.judges || attempt.way_back.is_none() {
+        return Ok(false);
+    }
+    match attempt.service().refresh(&attempt.new).await?.iter().find(|front| front.is_running()) {
+        Some(front) => proxy::await_start(attempt.session, front, dependencies).await,
+        None => Ok(false),
+    }
 }
 
 /// The server may be a sidecar or a dependency, whose log then has the cause.

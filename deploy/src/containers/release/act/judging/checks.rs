@@ -19,6 +19,7 @@ use tokio::time::sleep;
 use crate::Result;
 use crate::containers::container::Container;
 use crate::containers::labels::{HealthLabel, Labels};
+use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::records::Findings;
 use crate::containers::release::session::Session;
 use crate::process::env::host_name;
@@ -74,6 +75,23 @@ pub(crate) async fn baseline(session: &Session<'_>, container: &Container) -> Re
 /// Returns true if the container is a proxy that reaches no server. A program that is migrating responds otherwise, or not at all.
 pub(crate) async fn lacks_upstream(session: &Session<'_>, container: &Container) -> Result<bool> {
     visit(session, container, async |checks, address| checks.find_bad_gateway(address).await).await
+}
+
+/// Waits while the container [lacks its upstream](lacks_upstream), and that `may_come`.
+pub(crate) async fn await_upstream(
+    session: &Session<'_>,
+    container: &Container,
+    may_come: impl AsyncFn() -> Result<bool>,
+) -> Result<()> {
+    let wait = async |checks: &Checks, address| {
+        while checks.find_bad_gateway(address).await && may_come().await? {
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    };
+    visit(session, container, async |checks, address| Some(wait(checks, address).await))
+        .await?
+        .unwrap_or(Ok(()))
 }
 
 async fn run(session: &Session<'_>, container: &Container) -> Result<Findings> {

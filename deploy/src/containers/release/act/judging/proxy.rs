@@ -1,4 +1,4 @@
-//! Finds out why a labelled proxy reaches no server: its upstream has ended, or has moved.
+//! Finds out why a labelled proxy reaches no server: its upstream is still starting, has ended, or has moved.
 
 use tokio::time::{Instant, sleep};
 
@@ -7,10 +7,51 @@ use super::failure::{Failure, exit_of};
 use super::readiness::{CRASH_LOOP_RESTARTS, recovery_timeout};
 use super::{checks, crashes};
 use crate::Result;
-use crate::containers::container::Container;
+use crate::containers::container::{Container, HealthStatus};
 use crate::containers::release::docker::host::POLL_INTERVAL;
-use crate::containers::release::docker::service::Service;
+use crate::containers::release::docker::service::{Service, names};
 use crate::containers::release::session::Session;
+use crate::process::terminal::say;
+
+/// Waits while the `front` reaches no server, and one of the `dependencies` may still be starting. Returns false if that is not so.
+///
+/// A proxy is ready long before a server that loads its code. Until that one listens or exits, 502 says nothing about the version.
+pub(crate) async fn await_start(
+    session: &Session<'_>,
+    front: &Container,
+    dependencies: &[String],
+) -> Result<bool> {
+    let starting = find_starting(session, dependencies).await?;
+    if starting.is_empty() || !checks::lacks_upstream(session, front).await? {
+        return Ok(false);
+    }
+
+    say(&format!(
+        "waiting for {} to start, because {} reaches no server yet",
+        names(&starting),
+        front.name()
+    ));
+    let deadline = Instant::now() + recovery_timeout(session);
+    let may_come =
+        async || Ok(Instant::now() < deadline && !find_starting(session, dependencies).await?.is_empty());
+    checks::await_upstream(session, front, may_come).await.map(|()| true)
+}
+
+/// Returns the containers whose first run is within its time and not healthy yet. After a crash, the other rules decide.
+async fn find_starting(session: &Session<'_>, dependencies: &[String]) -> Result<Vec<Container>> {
+    if !find_crashing(&session.service, dependencies).await?.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let mut containers = session.service.containers_of_all(dependencies).await?;
+    containers.retain(|container| {
+        container.is_running()
+            && container.restart_count == 0
+            && container.state.health.status != HealthStatus::Healthy
+            && container.time_since_start().is_some_and(|age| age < recovery_timeout(session))
+    });
+    Ok(containers)
+}
 
 /// Returns the failure of one of the `dependencies` that has exited for good, if the `front` serves nothing without it.
 pub(crate) async fn find_end(
