@@ -31,7 +31,7 @@ class Streams:
         self.headers = []
 
     @contextlib.contextmanager
-    def stream(self, path, params, headers, timeout):
+    def stream(self, path, params, headers, timeout, **_):
         self.headers.append(headers)
         chunks = next(self.streams, [])
         yield SimpleNamespace(iter_content=lambda _: chunks)

@@ -13,7 +13,7 @@ from conftest import LIMIT, TOKEN
 from launcher import Cluster, eventually
 from outages import OUTAGES, assert_new_workers_serve, failing, saved, store
 
-from kengerkit import KengerClient, ServerError, _fallback, _servers
+from kengerkit import KengerClient, ServerError, _fallback, _feed, _follower, _servers, http
 
 
 @pytest.fixture
@@ -22,14 +22,14 @@ def cluster(tmp_path):
         yield cluster
 
 
-def watch(cluster, on_change=None, **options):
+def watch(cluster, on_change=None, token=TOKEN, **options):
     # A wait that does not fall back outlasts the test.
-    return closing(KengerClient(cluster.urls, TOKEN, 10 * LIMIT, **options).config.watch("shop.", on_change))
+    return closing(KengerClient(cluster.urls, token, 10 * LIMIT, **options).config.watch("shop.", on_change))
 
 
-def save(cluster, port):
+def save(cluster, port, token=TOKEN):
     store(cluster, port)
-    with watch(cluster) as view:
+    with watch(cluster, token=token) as view:
         view.wait(allow_stale=False)
         eventually(lambda: any(f'"{port}"' in path.read_text() for path in saved(cluster.directory)))
 
@@ -127,6 +127,33 @@ def test_only_the_first_view_of_an_outage_waits_long(cluster, cache_folder, monk
 
     first.wait(allow_stale=False)
     eventually(lambda: list(cache_folder.glob("*.outage")), [])
+
+
+@pytest.mark.parametrize("is_pinned", [False, True])
+def test_after_an_outage_a_view_gets_the_current_state_although_the_first_member_hangs(
+    cluster, caplog, monkeypatch, is_pinned
+):
+    token = cluster.token("shop", "admin") if is_pinned else TOKEN
+    save(cluster, 1, token)
+    store(cluster, 2)
+    # The same proportions, with room for a busy machine.
+    monkeypatch.setattr(_fallback, "PATIENCE_IN_OUTAGE", LIMIT / 4)
+    monkeypatch.setattr(http, "PATIENCE_MIN", LIMIT / 2)
+    monkeypatch.setattr(http, "CONNECT_TIMEOUT", LIMIT / 2)
+    monkeypatch.setattr(_feed, "IDLE_TIMEOUT", LIMIT)
+    monkeypatch.setattr(_follower, "STALE_TIMEOUT", LIMIT)
+
+    with failing(cluster, [0], signal.SIGSTOP):
+        eventually(lambda: KengerClient(cluster.urls[1:], TOKEN, 1).config.get("shop.port"), 2)
+        client = KengerClient(cluster.urls, token)
+        client._cache.note_outage()
+        with client.config.watch("shop.") as view:
+            assert view.get("shop.port") == 2
+            assert view.error is None
+
+    assert " uses " not in caplog.text
+    assert not client._cache.knows_outage()
+    assert client.base_url != cluster.urls[0]
 
 
 def test_a_master_without_threads_starts_from_a_member(cluster, monkeypatch):

@@ -118,3 +118,64 @@ def test_another_program_at_a_members_address_fails_no_call(registry, status):
         assert KengerClient([foreign, registry.url], TOKEN, TIMEOUT).config.list() == {"from": "registry"}
         assert KengerClient([foreign, registry.url], TOKEN, TIMEOUT).config.set("key", "value") == {"id": 1}
     assert "POST" not in [request.command for request in seen]
+
+
+def test_a_new_view_asks_all_members_if_the_first_is_late(monkeypatch):
+    monkeypatch.setattr(http, "PATIENCE_MIN", TIMEOUT)
+    monkeypatch.setattr(_feed, "IDLE_TIMEOUT", TIMEOUT)
+    with (
+        scripted(TIMEOUT) as (first, _),
+        scripted(TIMEOUT) as (second, _),
+        scripted(FEED + b"\r\n", SNAPSHOT, TIMEOUT) as (third, _),
+    ):
+        client = KengerClient([first, second, f"127.0.0.1:{free_port()}", third], TOKEN, LIMIT / 2)
+        with contextlib.closing(client.config.watch()) as view:
+            view.wait(allow_stale=False)
+            assert client.base_url == third
+
+
+def test_a_new_view_asks_only_the_first_member_if_that_responds(registry, monkeypatch):
+    monkeypatch.setattr(http, "PATIENCE_MIN", TIMEOUT)
+    monkeypatch.setattr("kengerkit._race.HEAD_START", LIMIT)
+    with (
+        scripted(FEED + b"\r\n", SNAPSHOT, TIMEOUT) as (first, _),
+        KengerClient([first, registry.url], TOKEN).config.watch(),
+    ):
+        assert registry.authorizations == []
+
+
+def test_a_new_view_waits_for_a_slow_member_if_the_others_fail(registry, monkeypatch):
+    monkeypatch.setattr(http, "PATIENCE_MIN", TIMEOUT)
+    registry.answers["watch"] = error(503, "no_leader")
+    with (
+        scripted(SLOW, FEED + b"\r\n", SNAPSHOT, TIMEOUT) as (first, seen),
+        KengerClient([first, registry.url, f"127.0.0.1:{free_port()}"], TOKEN).config.watch() as view,
+    ):
+        assert view.error is None
+        assert sum("stale" not in request.path for request in seen) == 1
+
+
+def test_a_new_view_does_not_ask_a_plaintext_member_while_tls_may_still_fail(registry, monkeypatch):
+    monkeypatch.setattr(http, "PATIENCE_MIN", TIMEOUT)
+    monkeypatch.setattr(http, "CONNECT_TIMEOUT", TIMEOUT)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        view = KengerClient([f"https://127.0.0.1:{silent.getsockname()[1]}", registry.url], TOKEN).config.watch()
+        with contextlib.closing(view), pytest.raises(TimeoutError):
+            view.wait(2 * SLOW)
+        assert registry.authorizations == []
+
+
+def test_a_view_connects_in_a_process_that_can_start_no_further_thread(registry, monkeypatch):
+    start = threading.Thread.start
+
+    def start_unless_it_connects(thread):
+        if thread.name == "kengerkit-connect":
+            raise RuntimeError("can't create new thread at interpreter shutdown")
+        start(thread)
+
+    monkeypatch.setattr(threading.Thread, "start", start_unless_it_connects)
+    with (
+        scripted(FEED + b"\r\n", SNAPSHOT, TIMEOUT) as (first, _),
+        KengerClient([first, registry.url], TOKEN).config.watch() as view,
+    ):
+        assert view.error is None

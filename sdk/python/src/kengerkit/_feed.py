@@ -8,6 +8,7 @@ from typing import Any, Callable, Optional
 
 import requests
 
+from . import _servers
 from ._children import never_close
 from ._failures import is_timeout
 from .exceptions import ServerError
@@ -65,7 +66,9 @@ class Feed:
         if self._revision is not None:
             headers["Last-Event-ID"] = str(self._revision)
 
-        with self._http.stream(self._path, self._params, headers, IDLE_TIMEOUT) as self._response:
+        # Members that are off must not use up the time until the view falls back.
+        is_new = self._revision is None
+        with self._http.stream(self._path, self._params, headers, IDLE_TIMEOUT, concurrently=is_new) as self._response:
             index = 0
             try:
                 for index, (name, event) in enumerate(parse_events(self._response.iter_content(None))):
@@ -86,7 +89,9 @@ class Feed:
         params = {**self._params, "consistency": "stale"} if is_stale else self._params
         headers = {CLUSTER_HEADER: self._cluster} if self._cluster else {}
 
-        with self._http.stream(self._path, params, headers, timeout, deadline=deadline) as response:
+        has_threads = not _servers.forbids_threads()
+        stream = self._http.stream(self._path, params, headers, timeout, deadline=deadline, concurrently=has_threads)
+        with stream as response:
             for name, event in parse_events(response.iter_content(None)):
                 cluster = self._check_cluster(event)
                 if name != "snapshot":

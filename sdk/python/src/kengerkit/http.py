@@ -8,6 +8,7 @@ import os
 import socket
 import time
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import Any, Optional, Union
 from urllib.parse import urlsplit
 
@@ -18,6 +19,7 @@ from urllib3.exceptions import NewConnectionError
 from . import _failures, _settings
 from ._children import never_close
 from ._credentials import Credentials, FilePath, Pins
+from ._race import race
 from ._tls import HEALTH_PATH, NotSentError, TlsAdapter
 from .exceptions import AuthenticationError, KengerKitError, NotFoundError, ServerError, TrustError, ValidationError
 
@@ -124,20 +126,22 @@ class HttpClient:
 
     @contextlib.contextmanager
     def stream(
-        self, path: str, params: dict[str, str], headers: dict[str, str], timeout: float, *, deadline: float = math.inf
+        self,
+        path: str,
+        params: dict[str, str],
+        headers: dict[str, str],
+        timeout: float,
+        *,
+        deadline: float = math.inf,
+        concurrently: bool = False,
     ) -> Iterator[requests.Response]:
-        """Opens a stream of server-sent events. After any error, the next request goes to another member."""
+        """Opens a stream of server-sent events. After any error, the next request goes to another member.
+
+        With `concurrently`, threads ask all other members if the current one is late.
+        """
         headers = {"Accept": "text/event-stream", "Accept-Encoding": "identity", **headers}
-        member, response = self._send(
-            "GET",
-            path,
-            repeatable=True,
-            timeout=timeout,
-            deadline=deadline,
-            params=params,
-            headers=headers,
-            stream=True,
-        )
+        request = {"deadline": deadline, "params": params, "headers": headers, "stream": True}
+        member, response = (self._open_concurrently if concurrently else self._open)(path, timeout, request)
         with response:
             try:
                 if not response.ok or not response.headers.get("Content-Type", "").startswith("text/event-stream"):
@@ -149,6 +153,42 @@ class HttpClient:
                 _failures.reword(error, member)
                 self._leave(member)
                 raise
+
+    def _open(self, path: str, timeout: float, request: dict[str, Any]) -> tuple[str, requests.Response]:
+        return self._send("GET", path, repeatable=True, timeout=timeout, **request)
+
+    def _open_concurrently(self, path: str, timeout: float, request: dict[str, Any]) -> tuple[str, requests.Response]:
+        """Members that fail are left to the usual failover, which runs beside the other attempts."""
+        self._prepare_session()
+        first, *others = self._order()
+        # A plaintext member must not get the token before it is known whether TLS fails with another one.
+        may_downgrade = not self.session.tls and any(_is_https(other) != _is_https(first) for other in others)
+        if may_downgrade or not others:
+            return self._open(path, timeout, request)
+
+        def ask_only(member: str) -> tuple[str, requests.Response]:
+            rival = copy.copy(self)
+            rival.members = [member]
+            rival.base_url = member
+            _, response = rival._open(path, min(timeout, self._patience), request)
+            if not _is_final(response, is_stream=True):
+                _drop(response)
+                raise ServerError(f"{member} has responded with {response.status_code}")
+            return member, response
+
+        # An attempt that has lost must not change the current member later.
+        usual = copy.copy(self)
+        try:
+            member, response = race(
+                partial(usual._open, path, timeout, request),
+                [partial(ask_only, other) for other in others],
+                discard=lambda opened: _drop(opened[1]),
+            )
+        finally:
+            self.base_url = usual.base_url
+            self._patience = usual._patience
+        self.base_url = member
+        return member, response
 
     def _identify(self) -> str:
         """Describes the registry and the credentials, including the secret. The order of members does not matter."""
@@ -191,11 +231,7 @@ class HttpClient:
         **body: Any,
     ) -> tuple[str, requests.Response]:
         """A member that is late goes to the end of the queue, where it gets the whole timeout."""
-        if self._pid != os.getpid():
-            # The connections belong to the process that this one was forked from.
-            never_close(self.session)
-            self.session, self._pid = copy.deepcopy(self.session), os.getpid()
-        self._refresh_credentials()
+        self._prepare_session()
 
         path = "/" + path.lstrip("/")
         asks_to_wait = "wait" in (body.get("params") or body.get("json") or ())
@@ -232,13 +268,12 @@ class HttpClient:
                 continue
 
             answer = member, response
-            status = response.status_code
-            if status < 500 and status not in NOTHING_DONE and not _is_foreign(response, is_stream="stream" in body):
+            if _is_final(response, is_stream="stream" in body):
                 if not asks_to_wait:
                     self._patience = max(PATIENCE_MIN, 2 * response.elapsed.total_seconds())
                 return answer
             self._leave(member)
-            if not (repeatable or status in NOTHING_DONE):
+            if not (repeatable or response.status_code in NOTHING_DONE):
                 return answer
 
         # A 503 would say that nothing was done.
@@ -282,6 +317,13 @@ class HttpClient:
             return _failures.is_timeout(error)
         return is_strict and _is_foreign(response, is_stream=False)
 
+    def _prepare_session(self) -> None:
+        if self._pid != os.getpid():
+            # The connections belong to the process that this one was forked from.
+            never_close(self.session)
+            self.session, self._pid = copy.deepcopy(self.session), os.getpid()
+        self._refresh_credentials()
+
     def _refresh_credentials(self) -> None:
         secret, trust = self._credentials.current()
         # TLS is enabled first and never disabled, so that no thread sends a pinned secret in plaintext.
@@ -310,6 +352,17 @@ class HttpClient:
         if self.base_url == member:
             index = self.members.index(member) if member in self.members else -1
             self.base_url = self.members[(index + 1) % len(self.members)]
+
+
+def _is_final(response: requests.Response, *, is_stream: bool) -> bool:
+    """Returns whether another member would respond in the same way."""
+    status = response.status_code
+    return status < 500 and status not in NOTHING_DONE and not _is_foreign(response, is_stream=is_stream)
+
+
+def _drop(stream: requests.Response) -> None:
+    """`stream.close` would return the connection to its pool, which warns if many views do that concurrently."""
+    stream.raw.close()
 
 
 def _is_foreign(response: requests.Response, *, is_stream: bool) -> bool:
