@@ -2,6 +2,7 @@
 
 import contextlib
 import hashlib
+import math
 import os
 import time
 from pathlib import Path
@@ -21,6 +22,8 @@ PREFIX = "view-"
 
 #: The time of each scope's outage file. It also works without a usable folder.
 _outages: dict[str, float] = {}
+#: When a view of this process has last reached each scope's registry, as a value of `time.monotonic`.
+_reached_at: dict[str, float] = {}
 
 
 class Cache:
@@ -61,12 +64,17 @@ class Cache:
                 if is_expired(path.lstat().st_mtime):
                     path.unlink()
 
-    def note_outage(self) -> None:
+    def note_outage(self, duration: float = 0) -> None:
+        """A view has failed for that many seconds. That is no outage if another one has connected meanwhile."""
+        if time.monotonic() - _reached_at.get(self.scope(), -math.inf) < duration:
+            return
+
         _outages[self.scope()] = time.time()
         with contextlib.suppress(OSError):
             self._outage_file().touch(0o600)
 
     def end_outage(self) -> None:
+        _reached_at[self.scope()] = time.monotonic()
         _outages.pop(self.scope(), None)
         with contextlib.suppress(OSError):
             self._outage_file().unlink()

@@ -18,6 +18,8 @@ log = logging.getLogger("kengerkit")
 PATIENCE = 4.5
 #: The same if another view has just waited in vain. Otherwise, each view of each new worker would stall its server.
 PATIENCE_IN_OUTAGE = 1.0
+#: Seconds that reads wait for the current state, if they would otherwise return the saved one.
+READ_PATIENCE = 1.0
 
 
 class Fallback(Generic[State]):
@@ -27,14 +29,15 @@ class Fallback(Generic[State]):
         self.newest: Optional[Snapshot[State]] = None
         #: Whether waits and iterations get it too, and not only reads.
         self.is_accepted = False
-        self.was_read = False
         self.has_asked_members = False
         self.has_member_state = False
         self._subject = subject
         self._feed = feed
         self._cache = cache
         self._started_at = time.monotonic()
+        self._read_deadline: Optional[float] = None
         self._knows_outage: Optional[bool] = None
+        self._was_read = False
         self._is_denied = False
         self._has_warned = False
         # A signal handler may read the view.
@@ -57,11 +60,26 @@ class Fallback(Generic[State]):
         """Returns whether the view has waited long enough. `has_failed`: the feed has failed with all members."""
         return self.patience_left() <= 0 or (self._is_outage() and has_failed and self.has_asked_members)
 
+    def is_due_for_callback(self, has_failed: bool) -> bool:
+        """The same for a program that does not wait, and may be serving with its defaults."""
+        return has_failed or self._has_warned or self._is_outage() or self.waited() >= READ_PATIENCE
+
+    def should_delay_read(self) -> bool:
+        """Returns whether a read would be the first use of the saved state, although the registry may be healthy."""
+        newest = self.read()
+        return newest is not None and newest.source is Source.FILE and not (self._has_warned or self._is_outage())
+
+    def read_deadline(self) -> float:
+        """All reads share one wait. It begins with this call, because greenlets do not run while a program loads."""
+        if self._read_deadline is None:
+            self._read_deadline = time.monotonic() + READ_PATIENCE
+        return self._read_deadline
+
     def read(self) -> Optional[Snapshot[State]]:
         """For a program that does not wait. A saved value is better than its default."""
-        if not self.was_read:
+        if not self._was_read:
             self.load_file()
-            self.was_read = True
+            self._was_read = True
         return self.newest
 
     def load_file(self) -> None:

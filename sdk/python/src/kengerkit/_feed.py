@@ -30,6 +30,10 @@ CLUSTER_HEADER = "X-Kenger-Cluster"
 LEADER_LAG_HEADER = "X-Kenger-Leader-Lag-Ms"
 
 
+class OtherClusterError(ServerError):
+    """The member works, but its cluster is not the one that this feed has followed."""
+
+
 class Feed:
     """A feed that may skip revisions: that of one namespace, or of the configuration."""
 
@@ -142,7 +146,7 @@ class Feed:
         """Returns the event's cluster, if this feed may follow it."""
         found: str = event["cluster_id"]
         if self._cluster not in (None, found, *event.get("replaces", ())):
-            raise ServerError(
+            raise OtherClusterError(
                 f"the member belongs to cluster {found}, not to {self._cluster}; if it replaces that one, "
                 f"run `kengerctl cluster replaces {self._cluster}` there, after the services have registered"
             )

@@ -48,6 +48,8 @@ class Follower(Generic[State]):
     @property
     def state(self) -> Optional[State]:
         self.advance()
+        if self._replica.current is None:
+            self._delay_read()
         return self._replica.read()
 
     def advance(self) -> None:
@@ -95,15 +97,28 @@ class Follower(Generic[State]):
         replica = self._replica
         if (self._unpause() or self._next_poll != math.inf) and not replica.is_closed:
             replica.feed.detach()
-            woken = threading.Event()
+            self._start_threads()
+            # This wait is also that of the first read.
+            replica.fallback.read_deadline()
+            self._wait_for_current(deadline, lambda: replica.failure or replica.fallback.patience_left() <= 0)
 
-            def wake() -> None:
-                if replica.current or replica.failure or replica.fallback.patience_left() <= 0:
-                    woken.set()
+    def _delay_read(self) -> None:
+        replica = self._replica
+        fallback = replica.fallback
+        # Without a thread, the poll has waited already.
+        if self._next_poll == math.inf and fallback.should_delay_read() and not _servers.runs_event_loop():
+            self._wait_for_current(fallback.read_deadline(), lambda: replica.rejection or replica.is_closed)
 
-            with replica.waking(wake):
-                self._start_threads()
-                woken.wait(max(deadline - time.monotonic(), 0))
+    def _wait_for_current(self, deadline: float, gives_up: Callable[[], object]) -> None:
+        woken = threading.Event()
+
+        def wake() -> None:
+            if self._replica.current or gives_up():
+                woken.set()
+
+        with self._replica.waking(wake):
+            wake()
+            woken.wait(max(deadline - time.monotonic(), 0))
 
     def _unpause(self) -> bool:
         """Returns True for only one of several threads."""

@@ -12,10 +12,12 @@ from typing import Callable, Generic, Optional
 from ._cache import Cache
 from ._failures import is_denial, is_rejection
 from ._fallback import PATIENCE, Fallback
-from ._feed import Feed, Json
+from ._feed import Feed, Json, OtherClusterError
 from ._snapshot import Snapshot, Source, State, Subject
 
 log = logging.getLogger("kengerkit")
+
+NO_RESPONSE = "no member with a leader has responded yet"
 
 
 class Replica(Generic[State]):
@@ -65,7 +67,7 @@ class Replica(Generic[State]):
     @property
     def error(self) -> Optional[Exception]:
         if self.failure is None and self.fallback.newest and self.current is None:
-            return TimeoutError("no member with a leader has responded yet")
+            return TimeoutError(NO_RESPONSE)
         return self.failure
 
     @property
@@ -141,8 +143,11 @@ class Replica(Generic[State]):
             self.cache.delete(file_name)
         elif self.current is None:
             self.fallback.load_file()
+        elif isinstance(error, OtherClusterError):
+            # A new view would follow that cluster, as in a test suite that starts a new registry.
+            self.cache.end_outage()
         elif time.monotonic() - self._failing_since >= PATIENCE:
-            self.cache.note_outage()
+            self.cache.note_outage(PATIENCE)
 
         # The warning about a fallback has the error.
         has_fallback = self.current is None and self.fallback.newest and not is_denial(error)
@@ -159,11 +164,9 @@ class Replica(Generic[State]):
 
         is_due = fallback.is_due(has_failed=self.failure is not None) and not any(self._wakers.copy().values())
         if fallback.waited() >= PATIENCE and not self.feed.has_opened:
-            self.cache.note_outage()
+            self.cache.note_outage(PATIENCE)
         if is_due:
             self.fall_back()
-        elif fallback.was_read and self.failure:
-            fallback.warn(self.failure)
         return is_due
 
     def fall_back(self) -> None:
@@ -181,8 +184,8 @@ class Replica(Generic[State]):
             self._wake()
             if self.on_change is None or self.is_closed:
                 return
-            # A program that does not wait may already be serving with its defaults.
-            state = self.read() if is_late and not self._wakers else self.accepted_state()
+            is_due = is_late and not self._wakers and self.fallback.is_due_for_callback(self.failure is not None)
+            state = self.read() if is_due else self.accepted_state()
             if state is None or state is self._published:
                 return
 
@@ -195,7 +198,13 @@ class Replica(Generic[State]):
     def _state_or(self, otherwise: Callable[[Fallback[State]], Optional[Snapshot[State]]]) -> Optional[State]:
         # In this order, because `receive` drops the fallback after it has set the current state.
         fallback = self.fallback
-        snapshot = self.current or otherwise(fallback)
+        if (current := self.current) is not None:
+            return current.state
+
+        snapshot = otherwise(fallback)
+        # What a fork has inherited was current a moment ago.
+        if snapshot and (snapshot.source is not Source.FEED or self.failure):
+            fallback.warn(self.failure or NO_RESPONSE)
         return snapshot.state if snapshot else None
 
     def _renew_locks(self) -> None:

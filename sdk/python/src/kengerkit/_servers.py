@@ -1,5 +1,7 @@
 """The role of this process in its server, and the handover from a master that loads the application to its workers."""
 
+import asyncio
+import contextlib
 import functools
 import importlib
 import logging
@@ -45,6 +47,17 @@ def forbids_threads() -> bool:
     run greenlets, and a monkey patch that is yet to come would break running threads.
     """
     return bool(_handovers and (_uwsgi.module() or _is_monkey_patched() or any(map(sys.modules.get, GREEN_WORKERS))))
+
+
+def runs_event_loop() -> bool:
+    """Returns whether this thread runs asyncio or trio, whose other tasks would stop during a wait."""
+    with contextlib.suppress(RuntimeError):
+        asyncio.get_running_loop()
+        return True
+    with contextlib.suppress(RuntimeError, LookupError, AttributeError):
+        sys.modules["trio"].lowlevel.current_task()
+        return True
+    return False
 
 
 def call_blocking(function: Callable[[], T]) -> T:

@@ -45,7 +45,7 @@ class ConfigWatch(Watch[_State, ConfigUpdate]):
 
     @property
     def values(self) -> dict[str, Any]:
-        """All watched keys with their values. Before the first state, the saved ones or none."""
+        """All watched keys with their values. If the first state is late, the saved ones or none."""
         state = self._follower.state
         return _values(state.texts) if state else {}
 
@@ -54,7 +54,7 @@ class ConfigWatch(Watch[_State, ConfigUpdate]):
 
         A key that the token does not cover reads as missing, too. That is logged once.
 
-        Only the first read in a child process blocks.
+        Only a process's first read may block, to avoid a saved or inherited state.
         """
         if (state := self._follower.state) is None:
             return default

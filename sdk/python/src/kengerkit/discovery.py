@@ -52,10 +52,12 @@ class Discovery(Watch[_View, list[Node]]):
         return list(view.nodes.values()) if view else []
 
     def pick(self, exclude: Iterable[Node] = ()) -> Node:
-        """Picks a node at random, by the split's shares and the nodes' weights. Only a child's first read blocks.
+        """Picks a node at random, by the split's shares and the nodes' weights.
 
         Draining nodes, offline nodes and held versions are fallbacks, in this order. `exclude` is for a retry after a
         failed connection. Raises NoNodeError if no node is left. A version that was rolled back is never picked.
+
+        Only a process's first read may block, to avoid a saved or inherited state.
         """
         view = self._follower.state
         if view is None:

@@ -6,8 +6,10 @@ import sys
 
 import pytest
 from conftest import LIMIT, TOKEN
-from launcher import Cluster
-from outages import OUTAGES, assert_new_workers_serve
+from launcher import Cluster, eventually
+from outages import OUTAGES, assert_new_workers_serve, saved, store
+
+from kengerkit import KengerClient
 
 GUNICORN = "gunicorn reader:wsgi --bind ADDRESS --workers 2 --max-requests 5"
 # Its master may ping a worker that is exiting, and then waits for this timeout.
@@ -34,6 +36,28 @@ def test_no_request_fails_and_each_uses_the_stored_state(tmp_path, server, outag
     command, traits = SERVERS[server]
     with Cluster(tmp_path) as cluster:
         assert_new_workers_serve(cluster, command, outage, traits)
+
+
+TRIO = """
+import kengerkit, trio
+
+async def read():
+    print(kengerkit.KengerClient.from_env().config.watch("shop.").get("shop.port"))
+
+kengerkit._fallback.READ_PATIENCE = 3600
+trio.run(read)
+"""
+
+
+def test_a_read_does_not_stop_the_loop_of_trio(tmp_path, cache_folder):
+    with Cluster(tmp_path, size=1) as cluster:
+        store(cluster, 1)
+        with KengerClient(cluster.api, TOKEN).config.watch("shop."):
+            eventually(lambda: saved(cache_folder))
+        cluster.kill_member(0)
+
+        environment = {**os.environ, "KENGER_ENDPOINTS": cluster.apis[0], "KENGER_TOKEN": TOKEN}
+        assert subprocess.check_output([sys.executable, "-c", TRIO], env=environment, timeout=LIMIT) == b"1\n"
 
 
 HUNG_DISK = """
