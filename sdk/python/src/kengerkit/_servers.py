@@ -62,7 +62,8 @@ def runs_event_loop() -> bool:
 
 def call_blocking(function: Callable[[], T]) -> T:
     """Under gevent, calls it in a real thread, because a greenlet that waits for the disk stops all others."""
-    if not (_is_monkey_patched() and "gevent" in sys.modules):
+    # Libraries import gevent also under eventlet, which does not run gevent's event loop.
+    if not threading.get_ident.__module__.startswith("gevent."):
         return function()
 
     def outcome() -> Union[T, OSError]:

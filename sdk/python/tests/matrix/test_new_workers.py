@@ -5,7 +5,8 @@ import subprocess
 import sys
 
 import pytest
-from conftest import LIMIT, TOKEN
+import requests
+from conftest import LIMIT, SERVICES, TOKEN, free_port
 from launcher import Cluster, eventually
 from outages import OUTAGES, assert_new_workers_serve, saved, store
 
@@ -77,3 +78,31 @@ def test_a_disk_that_hangs_stops_no_greenlet(tmp_path):
     with Cluster(tmp_path, size=1) as cluster:
         environment = {**os.environ, "KENGER_ENDPOINTS": cluster.api, "KENGER_TOKEN": TOKEN}
         subprocess.run([sys.executable, "-c", HUNG_DISK], env=environment, timeout=LIMIT, check=True)
+
+
+EVENTLET = """
+import eventlet
+eventlet.monkey_patch()
+# As sentry_sdk does.
+import gevent
+import sys, reader
+from eventlet import wsgi
+
+wsgi.server(eventlet.listen(("127.0.0.1", int(sys.argv[1]))), reader.wsgi)
+"""
+
+
+def test_eventlet_serves_and_saves_although_gevent_is_imported(tmp_path, cache_folder):
+    with Cluster(tmp_path, size=1) as cluster:
+        store(cluster, 1111)
+        port = free_port()
+        environment = {**os.environ, "KENGER_ENDPOINTS": cluster.api, "KENGER_TOKEN": TOKEN, "TRAITS": ""}
+        cluster.spawn("server", sys.executable, "-c", EVENTLET, str(port), cwd=SERVICES, env=environment)
+
+        def ask():
+            return requests.get(f"http://127.0.0.1:{port}", timeout=5).json()[1:]
+
+        eventually(ask, [1111, 1111], LIMIT)
+        store(cluster, 2222)
+        eventually(lambda: [b"2222" in path.read_bytes() for path in saved(cache_folder)], [True, True], LIMIT)
+        assert [ask() for _ in range(10)] == [[2222, 2222]] * 10
