@@ -228,7 +228,11 @@ def test_a_disk_that_hangs_delays_no_wait_read_or_update(member, monkeypatch):
         (None, "~/e", "", "home/e"),
         ("a", "off", "", "a"),
         ("off", "b", "c", None),
-        (None, "OFF", "c", None),
+        *[(None, word, "c", None) for word in ("OFF", "false", "False", "0", "No", "NONE", '"off"', "disabled")],
+        ("none", "b", "c", None),
+        (None, "true", "c", "c"),
+        (None, "1", "", "temporary"),
+        (None, "./no", "", "no"),
     ],
 )
 def test_the_choice_of_the_folder(tmp_path, monkeypatch, argument, variable, of_systemd, expected):

@@ -13,6 +13,9 @@ from ._files import private_folder
 from ._settings import trim, variable
 
 OFF = "off"
+#: What people write to turn saving off or on. YAML turns `off` into `false`. None of them is meant as a folder.
+OFF_WORDS = (OFF, "false", "0", "no", "none", "null", "disable", "disabled")
+ON_WORDS = ("on", "true", "1", "yes")
 #: A file that was last known to be current this many seconds ago is ignored, and deleted.
 AGE_MAX = 86_400
 #: Seconds for which the outage that one view has observed shortens the waits of others.
@@ -32,11 +35,12 @@ class Cache:
     def __init__(self, identify: Callable[[], str], directory: Optional[FilePath] = None) -> None:
         # systemd separates several directories by colons.
         of_systemd = (variable("CACHE_DIRECTORY") or "").partition(":")[0]
-        chosen = ("" if directory is None else trim(os.fspath(directory))) or variable("KENGER_CACHE_DIR") or of_systemd
+        settings = ("" if directory is None else trim(os.fspath(directory)), variable("KENGER_CACHE_DIR"), of_systemd)
+        chosen = next((setting for setting in settings if setting and _word(setting) not in ON_WORDS), "")
 
         self._identify = identify
         #: On Windows, the mode of a file does not make it private.
-        self.is_on = chosen.lower() != OFF and os.name == "posix"
+        self.is_on = _word(chosen) not in OFF_WORDS and os.name == "posix"
         # Daemons change their working directory.
         self._parent = Path(os.path.expanduser(chosen)).absolute() if chosen and self.is_on else None
 
@@ -92,6 +96,11 @@ class Cache:
 def is_expired(current_at: float) -> bool:
     """A time in the future means that the clock was set back."""
     return abs(time.time() - current_at) > AGE_MAX
+
+
+def _word(setting: str) -> str:
+    """`docker run --env-file` keeps quotes."""
+    return setting.strip("\"'").lower()
 
 
 def _digest(text: str) -> str:
