@@ -242,6 +242,7 @@ def test_the_choice_of_the_folder(tmp_path, monkeypatch, argument, variable, of_
         monkeypatch.setenv(name, str(value))
 
     cache = KengerClient("127.0.0.1:1", cache_dir=argument)._cache
+    cache.locate()
     assert (cache.folder().parent if cache.is_on else None) == (expected and tmp_path / expected)
 
 

@@ -142,3 +142,31 @@ def test_callbacks_continue_only_in_a_fork_that_may_serve(cluster: Cluster) -> N
         in_child(lambda: (client.config.set(key, "new"), print(changed.wait())))
     """
     assert run_code(cluster.urls[0], code).split() == ["1", "1", "1", "True"]
+
+
+@pytest.mark.parametrize("is_pinned", [False, True])
+def test_our_threads_take_no_lock_of_an_import_or_of_tempfile(cluster, monkeypatch, is_pinned):
+    """A fork would inherit such a lock, and wait for it for ever."""
+    monkeypatch.delenv("KENGER_CACHE_DIR")
+    token = cluster.token("forks", "admin") if is_pinned else TOKEN
+    code = f"""
+        import sys, tempfile
+        used = set()
+
+        def note(name):
+            if threading.current_thread() is not threading.main_thread():
+                used.add(name)
+
+        gettempdir = tempfile.gettempdir
+        tempfile.gettempdir = lambda: note("tempfile") or gettempdir()
+        sys.addaudithook(lambda event, arguments: event == "import" and note(arguments[0]))
+
+        client = KengerClient(["localhost:1", client.base_url], "{token}")
+        with client.config.watch(key), client.discover("web"):
+            service = ServiceRegistry(client, "web", port, "127.0.0.1", drain_timeout=0)
+            service.start()
+            service.stop()
+        print(sorted(used))
+    """
+    monkeypatch.setenv("TMPDIR", str(cluster.directory))
+    assert run_code(cluster.urls[0], code) == "[]"

@@ -16,7 +16,8 @@ from conftest import LIMIT, TOKEN, FakeRegistry, error, fake_registry
 from launcher import wait_until
 
 from kengerkit import AuthenticationError, KengerClient, ServiceRegistry
-from kengerkit._processes import Processes, _folder
+from kengerkit._files import private_folder
+from kengerkit._processes import Processes
 
 Start = Callable[..., ServiceRegistry]
 
@@ -236,7 +237,7 @@ def test_a_forked_process_does_not_lock_the_others_out() -> None:
 
     child = processes._update(fork)
     try:
-        with open(_folder() / processes._name) as file:
+        with open(private_folder(processes._directory) / processes._name) as file:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     finally:
         os.kill(child, signal.SIGKILL)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Callable, Optional
 
 from ._credentials import FilePath
-from ._files import private_folder
+from ._files import private_folder, temporary_directory
 from ._settings import trim, variable
 
 OFF = "off"
@@ -43,6 +43,11 @@ class Cache:
         self.is_on = _word(chosen) not in OFF_WORDS and os.name == "posix"
         # Daemons change their working directory.
         self._parent = Path(os.path.expanduser(chosen)).absolute() if chosen and self.is_on else None
+
+    def locate(self) -> None:
+        """Called for each new view, in the program's thread. Until then, the program may still set TMPDIR."""
+        if self.is_on and self._parent is None:
+            self._parent = temporary_directory()
 
     def scope(self) -> str:
         """Returns the start of the names of all files for this registry and the current credentials."""

@@ -17,8 +17,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Callable, Optional, TypeVar
 
-from ._files import open_private
-from ._files import private_folder as _folder
+from ._files import open_private, private_folder, temporary_directory
 from ._servers import is_gunicorn_worker
 
 try:
@@ -47,6 +46,7 @@ class Processes:
     def __init__(self, address: str) -> None:
         self._name = hashlib.sha256(address.encode()).hexdigest()[:32]
         self._pid = os.getpid()
+        self._directory = temporary_directory()
         self._is_shared = True
 
     def is_first(self) -> bool:
@@ -102,7 +102,7 @@ class Processes:
         return False
 
     def _given_up_file(self) -> Path:
-        return _folder() / f"{self._name}.given-up"
+        return private_folder(self._directory) / f"{self._name}.given-up"
 
     def others(self) -> set[State]:
         """Returns the states of the other processes that have not left."""
@@ -133,7 +133,7 @@ class Processes:
         if fcntl is None:
             return change({})
         try:
-            with open(_folder() / self._name, "r+", encoding="utf-8", opener=_open) as file:
+            with open(private_folder(self._directory) / self._name, "r+", encoding="utf-8", opener=_open) as file:
                 fcntl.flock(file, fcntl.LOCK_EX)
                 try:
                     stored = file.read()

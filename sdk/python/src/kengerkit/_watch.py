@@ -47,6 +47,7 @@ class Watch(Generic[State, Update]):
                 on_change(update)
 
         cache = cache or Cache(lambda: subject.key, OFF)
+        cache.locate()
         self._timeout = timeout
         self._compare = compare
         self._replica = Replica(subject, feed, cache, None if on_change is None else notify)

@@ -4,6 +4,7 @@ import contextlib
 import copy
 import ipaddress
 import math
+import netrc  # noqa: F401 - `requests` would import it in our threads, and a fork would inherit the import's lock
 import os
 import socket
 import time
