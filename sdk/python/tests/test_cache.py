@@ -208,6 +208,39 @@ def test_a_disk_that_takes_no_file_causes_one_warning(member, cache_folder, monk
     assert not list(cache_folder.glob("*.new"))
 
 
+READ_ONLY = """
+import os, tempfile
+tempfile._candidate_tempdir_list = lambda: [os.getcwd()]
+from kengerkit import KengerClient, ServiceRegistry
+{before}
+for _ in range(2):
+    client = KengerClient.from_env()
+    print(client.config.watch("shop.").wait().values)
+ServiceRegistry(client, "web", 1, "127.0.0.1", drain_timeout=0).start()
+"""
+
+
+@pytest.mark.parametrize("before", ["", "tempfile.gettempdir(); os.chdir('/')"])
+def test_without_a_temporary_directory_only_the_workers_table_is_in_the_working_directory(member, tmp_path, before):
+    (directory := tmp_path / "app").mkdir()
+    env = {**os.environ, "KENGER_ENDPOINTS": member.api, "KENGER_TOKEN": TOKEN, "KENGER_CACHE_DIR": ""}
+    command = [sys.executable, "-c", READ_ONLY.format(before=before)]
+    result = subprocess.run(command, cwd=directory, env=env, capture_output=True, text=True, timeout=LIMIT)
+
+    assert result.stdout == f"{STORED}\n" * 2
+    (warning,) = result.stderr.splitlines()
+    assert "no temporary directory is writable" in warning
+    (table,) = directory.glob("kengerkit-*/*")
+    assert '"left"' in table.read_text()
+
+
+def test_a_working_directory_that_is_the_temporary_one_gets_the_state(member, tmp_path, monkeypatch):
+    monkeypatch.setenv("KENGER_CACHE_DIR", "")
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    assert run_script(member.urls, cwd=tmp_path) == f"{STORED}\n"
+    assert saved(tmp_path)
+
+
 def test_a_disk_that_hangs_delays_no_wait_read_or_update(member, monkeypatch):
     is_writing, may_continue = threading.Event(), threading.Event()
     monkeypatch.setattr(_cache_file, "write", lambda *_: is_writing.set() or may_continue.wait())

@@ -1,7 +1,9 @@
 """The folder in which the processes of a user share what they know about a registry."""
 
 import contextlib
+import functools
 import hashlib
+import logging
 import math
 import os
 import time
@@ -9,8 +11,10 @@ from pathlib import Path
 from typing import Callable, Optional
 
 from ._credentials import FilePath
-from ._files import private_folder, temporary_directory
+from ._files import is_last_resort, private_folder, temporary_directory
 from ._settings import trim, variable
+
+log = logging.getLogger("kengerkit")
 
 OFF = "off"
 #: What people write to turn saving off or on. YAML turns `off` into `false`. None of them is meant as a folder.
@@ -46,8 +50,16 @@ class Cache:
 
     def locate(self) -> None:
         """Called for each new view, in the program's thread. Until then, the program may still set TMPDIR."""
-        if self.is_on and self._parent is None:
-            self._parent = temporary_directory()
+        if not self.is_on or self._parent:
+            return
+
+        directory = temporary_directory()
+        # The working directory may be served, committed or copied into an image.
+        if directory is None or is_last_resort(directory):
+            self.is_on = False
+            _warn_of_no_directory()
+        else:
+            self._parent = directory
 
     def scope(self) -> str:
         """Returns the start of the names of all files for this registry and the current credentials."""
@@ -101,6 +113,14 @@ class Cache:
 def is_expired(current_at: float) -> bool:
     """A time in the future means that the clock was set back."""
     return abs(time.time() - current_at) > AGE_MAX
+
+
+@functools.cache
+def _warn_of_no_directory() -> None:
+    log.warning(
+        "cannot save views for an outage of the registry: no temporary directory is writable; "
+        "set KENGER_CACHE_DIR to a folder, or to off"
+    )
 
 
 def _word(setting: str) -> str:

@@ -6,12 +6,33 @@ import tempfile
 from pathlib import Path
 from typing import Optional
 
+#: What `tempfile` tries before the working directory.
+TEMPORARY_VARIABLES = ("TMPDIR", "TEMP", "TMP")
+TEMPORARY_DIRECTORIES = ("/tmp", "/var/tmp", "/usr/tmp")
+
+
+def _working_directory() -> Optional[Path]:
+    with contextlib.suppress(OSError):
+        return Path.cwd()
+    return None
+
+
+#: `tempfile` remembers its choice, and a daemon then changes its working directory.
+_first_working_directory = _working_directory()
+
 
 def temporary_directory() -> Optional[Path]:
     """Not for the SDK's threads: `tempfile` takes a lock, which a concurrent fork would inherit and wait for."""
     with contextlib.suppress(OSError):
         return Path(tempfile.gettempdir())
     return None
+
+
+def is_last_resort(directory: Path) -> bool:
+    """Returns whether `tempfile` has chosen the working directory, because no temporary one is writable."""
+    named = filter(None, (*map(os.getenv, TEMPORARY_VARIABLES), *TEMPORARY_DIRECTORIES))
+    is_named = any(directory == Path(os.path.abspath(name)) for name in named)
+    return not is_named and directory in (_first_working_directory, _working_directory())
 
 
 def private_folder(parent: Optional[Path]) -> Path:
