@@ -148,6 +148,7 @@ def test_callbacks_continue_only_in_a_fork_that_may_serve(cluster: Cluster) -> N
 def test_our_threads_take_no_lock_of_an_import_or_of_tempfile(cluster, monkeypatch, is_pinned):
     """A fork would inherit such a lock, and wait for it for ever."""
     monkeypatch.delenv("KENGER_CACHE_DIR")
+    monkeypatch.setenv("TMPDIR", str(cluster.directory))
     token = cluster.token("forks", "admin") if is_pinned else TOKEN
     code = f"""
         import sys, tempfile
@@ -168,5 +169,75 @@ def test_our_threads_take_no_lock_of_an_import_or_of_tempfile(cluster, monkeypat
             service.stop()
         print(sorted(used))
     """
-    monkeypatch.setenv("TMPDIR", str(cluster.directory))
     assert run_code(cluster.urls[0], code) == "[]"
+
+
+SLOW_OPENSSL = """
+    import ssl, kengerkit
+    lock = threading.Lock()
+    is_inside = threading.Event()
+    wrap_socket = ssl.SSLContext.wrap_socket
+
+    def slow_wrap_socket(*arguments, **options):
+        with lock:
+            is_inside.set()
+            time.sleep({seconds})
+            return wrap_socket(*arguments, **options)
+
+    ssl.SSLContext.wrap_socket = slow_wrap_socket
+    kengerkit._forks.DELAY_MAX = {delay_max}
+    view = KengerClient(client.base_url, "{token}").config.watch(key)
+    is_inside.wait()
+    in_child(lambda: print(lock.locked()))
+"""
+
+
+def test_a_fork_waits_for_a_tls_handshake_of_our_threads(cluster):
+    code = SLOW_OPENSSL.format(seconds=0.1, delay_max=LIMIT, token=cluster.token("handshake", "admin"))
+    assert run_code(cluster.urls[0], code) == "False"
+
+
+def test_a_fork_does_not_wait_for_a_member_that_hangs(cluster):
+    code = SLOW_OPENSSL.format(seconds=10 * LIMIT, delay_max=0.1, token=cluster.token("hanging", "admin"))
+    assert run_code(cluster.urls[0], code) == "True"
+
+
+def test_a_fork_waits_for_a_log_line_of_our_threads():
+    code = f"""
+        import logging, kengerkit
+        kengerkit._forks.DELAY_MAX = {LIMIT}
+        lock = threading.Lock()
+        is_inside = threading.Event()
+
+        class Slow(logging.Handler):
+            def emit(self, _):
+                with lock:
+                    is_inside.set()
+                    time.sleep(0.2)
+
+        logging.getLogger().addHandler(Slow())
+        view = client.config.watch(key)
+        is_inside.wait()
+        in_child(lambda: print(lock.locked()))
+    """
+    assert run_code(f"127.0.0.1:{free_port()}", code) == "False"
+
+
+def test_a_fork_waits_until_a_thread_that_ends_is_gone(registry):
+    code = f"""
+        from kengerkit import _forks
+        _forks.DELAY_MAX = {LIMIT}
+        is_ending = threading.Event()
+        local = threading.local()
+
+        class Cleanup:
+            def __del__(self):
+                is_ending.set()
+                time.sleep(0.2)
+                print("cleaned up", flush=True)
+
+        _forks.new_thread("short", lambda: setattr(local, "value", Cleanup())).start()
+        is_ending.wait()
+        in_child(lambda: print("forked"))
+    """
+    assert run_code(registry.url, code) == "cleaned up\nforked"

@@ -9,12 +9,14 @@ import random
 import sys
 import threading
 import time
+from functools import partial
 from typing import Any, Callable, Generic, Optional
 
 from . import _servers
 from ._children import Caller, find_caller, is_helper_fork
 from ._failures import is_denial
 from ._feed import Json
+from ._forks import new_thread
 from ._listeners import listens_here
 from ._replica import Replica
 from ._saver import Saver
@@ -227,7 +229,7 @@ class Follower(Generic[State]):
 
 
 def _spawn(name: str, target: Callable[[int, Saver[State]], None], saver: Saver[State]) -> None:
-    threading.Thread(target=target, args=(os.getpid(), saver), name=f"kengerkit-{name}", daemon=True).start()
+    new_thread(f"kengerkit-{name}", partial(target, os.getpid(), saver)).start()
 
 
 def _restart_all() -> None:

@@ -8,7 +8,6 @@ import math
 import os
 import queue
 import random
-import threading
 import time
 from contextvars import Context, ContextVar
 from typing import Callable, Optional, Protocol
@@ -16,6 +15,7 @@ from typing import Callable, Optional, Protocol
 import requests
 
 from . import _signals
+from ._forks import new_thread
 from ._node import DEREGISTER_TIMEOUT, LAST_CHANCE, Node, is_temporary
 from ._ownership import Ownership
 from ._port_guard import LOOK_INTERVAL, PortGuard
@@ -79,9 +79,9 @@ class KeepAlive:
         deregisters: bool,
     ) -> None:
         # A subclass that is older than gevent's monkey patch could not be joined.
-        self._thread = threading.Thread(target=self._run, name="kengerkit", daemon=True)
+        self._thread = new_thread("kengerkit", self._run)
         # Started in advance, because a signal handler cannot start it, and the other thread may be in a request then.
-        self._watchdog = threading.Thread(target=self._limit_end, name="kengerkit-watchdog", daemon=True)
+        self._watchdog = new_thread("kengerkit-watchdog", self._limit_end)
         self._context = Context()
         self._context.run(caller.set, self)
         self.hooks = hooks

@@ -3,7 +3,10 @@
 import contextlib
 import threading
 from collections.abc import Sequence
+from functools import partial
 from typing import Callable, TypeVar, Union
+
+from ._forks import new_thread
 
 T = TypeVar("T")
 
@@ -29,7 +32,7 @@ def race(main: Callable[[], T], rivals: Sequence[Callable[[], T]], discard: Call
         is_decided.set()
 
     def start(attempt: Callable[[], T]) -> None:
-        threading.Thread(target=run, args=(attempt,), name="kengerkit-connect", daemon=True).start()
+        new_thread("kengerkit-connect", partial(run, attempt)).start()
 
     try:
         start(main)

@@ -13,6 +13,7 @@ from typing import Any, Generic, Optional
 from . import _cache_file
 from ._cache import Cache
 from ._cache_file import Stored
+from ._forks import new_thread
 from ._servers import call_blocking
 from ._snapshot import Snapshot, State, Subject
 
@@ -49,7 +50,7 @@ class Saver(Generic[State]):
         self._is_stopped = False
         self._has_warned = False
         self._next_cleanup = 0.0
-        self._thread = threading.Thread(target=self._run, name="kengerkit-cache", daemon=True)
+        self._thread = new_thread("kengerkit-cache", self._run)
 
     def start(self) -> None:
         if self._cache.is_on:

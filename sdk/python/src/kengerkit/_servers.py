@@ -46,7 +46,12 @@ def forbids_threads() -> bool:
     uWSGI forks without taking the GIL, so a worker would deadlock if a thread held it. The master of gunicorn does not
     run greenlets, and a monkey patch that is yet to come would break running threads.
     """
-    return bool(_handovers and (_uwsgi.module() or _is_monkey_patched() or any(map(sys.modules.get, GREEN_WORKERS))))
+    return bool(_handovers and (_uwsgi.module() or is_monkey_patched() or any(map(sys.modules.get, GREEN_WORKERS))))
+
+
+def is_monkey_patched() -> bool:
+    """gevent and eventlet replace threads with greenlets."""
+    return threading.get_ident.__module__ != "_thread"
 
 
 def runs_event_loop() -> bool:
@@ -83,7 +88,7 @@ def check_options(registers: bool) -> bool:
     """Logs the options that the server lacks, and returns whether threads run in its workers."""
     if not _uwsgi.module():
         return True
-    stalls = _uwsgi.thread_hints(_is_monkey_patched())
+    stalls = _uwsgi.thread_hints(is_monkey_patched())
     if _uwsgi.module().worker_id() <= 1:
         for hint in stalls + (_uwsgi.registration_hints() if registers else []):
             _log_once(hint)
@@ -110,11 +115,6 @@ def hypercorn_shutdown_event() -> Any:
 @functools.cache
 def _log_once(hint: str) -> None:
     log.warning("change the options of uWSGI: %s", hint)
-
-
-def _is_monkey_patched() -> bool:
-    """gevent and eventlet replace threads with greenlets."""
-    return threading.get_ident.__module__ != "_thread"
 
 
 def _is_called_by_gunicorn_master() -> bool:

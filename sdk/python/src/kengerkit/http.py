@@ -20,6 +20,7 @@ from urllib3.exceptions import NewConnectionError
 from . import _failures, _settings
 from ._children import never_close
 from ._credentials import Credentials, FilePath, Pins
+from ._forks import delay_forks
 from ._race import race
 from ._tls import HEALTH_PATH, NotSentError, TlsAdapter
 from .exceptions import AuthenticationError, KengerKitError, NotFoundError, ServerError, TrustError, ValidationError
@@ -69,7 +70,8 @@ class _Session(requests.Session):
         # A proxy would see the token, and connect to its own machine.
         if requests.utils.select_proxy(url, options.get("proxies")) and _is_loopback(urlsplit(url).hostname or ""):
             options["proxies"] = {}
-        return super().send(request, **options)
+        with delay_forks():
+            return super().send(request, **options)
 
 
 class HttpClient:

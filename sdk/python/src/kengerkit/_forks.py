@@ -1,0 +1,111 @@
+"""Delays a fork while another thread may hold a lock that the child would inherit, and wait for in vain.
+
+OpenSSL takes such locks while it connects, and when a thread ends. So do the resolver and the buffer of a log stream.
+"""
+
+import contextlib
+import logging
+import os
+import threading
+import time
+from collections.abc import Iterator
+from typing import Callable
+
+from ._servers import is_monkey_patched
+
+log = logging.getLogger("kengerkit")
+
+#: Seconds after which a request delays no fork any longer. It is then waiting for its member.
+DELAY_MAX = 1.0
+LOOK_INTERVAL = 0.001
+
+#: Held during a fork, so that no section begins and no thread ends. A signal handler may take it again.
+_gate = threading.RLock()
+#: The thread of each call of `delay_forks`, and when it began.
+_sections: dict[object, tuple[int, float]] = {}
+#: When the code of a thread has ended, by the kernel's id.
+_ended_at: dict[int, float] = {}
+
+
+@contextlib.contextmanager
+def delay_forks() -> Iterator[None]:
+    key = object()
+    # Greenlets do not switch while they hold such a lock.
+    if not is_monkey_patched():
+        with _between_forks():
+            _sections[key] = threading.get_ident(), time.monotonic()
+    try:
+        yield
+    finally:
+        _sections.pop(key, None)
+
+
+def new_thread(name: str, target: Callable[[], None]) -> threading.Thread:
+    """Returns a daemon thread that is not started yet."""
+
+    def run() -> None:
+        try:
+            target()
+        finally:
+            if not is_monkey_patched():
+                with _between_forks():
+                    _forget_ended_threads()
+                    _ended_at[threading.get_native_id()] = time.monotonic()
+
+    return threading.Thread(target=run, name=name, daemon=True)
+
+
+@contextlib.contextmanager
+def _between_forks() -> Iterator[None]:
+    """Gives up in the end, because the hook of another library may make the fork wait for this thread."""
+    gate = _gate
+    has_gate = gate.acquire(timeout=2 * DELAY_MAX)
+    try:
+        yield
+    finally:
+        if has_gate:
+            gate.release()
+
+
+def _handle_record(record: logging.LogRecord) -> None:
+    with delay_forks():
+        type(log).handle(log, record)
+
+
+def _forget_ended_threads() -> None:
+    """Only Linux shows when a thread is gone."""
+    for thread, ended_at in _ended_at.copy().items():
+        if not (_is_recent(ended_at) and os.path.exists(f"/proc/self/task/{thread}")):
+            _ended_at.pop(thread, None)
+
+
+def _is_recent(moment: float) -> bool:
+    return time.monotonic() - moment < DELAY_MAX
+
+
+def _may_hold_locks() -> bool:
+    _forget_ended_threads()
+    others = (began_at for thread, began_at in _sections.copy().values() if thread != threading.get_ident())
+    return bool(_ended_at) or any(map(_is_recent, others))
+
+
+def _before_fork() -> None:
+    _gate.acquire()
+    while _may_hold_locks():
+        time.sleep(LOOK_INTERVAL)
+
+
+def _after_fork_in_parent() -> None:
+    _gate.release()
+
+
+def _after_fork_in_child() -> None:
+    global _gate
+    _gate = threading.RLock()
+    _sections.clear()
+    _ended_at.clear()
+
+
+if hasattr(os, "register_at_fork"):
+    log.handle = _handle_record  # type: ignore[method-assign]
+    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent, after_in_child=_after_fork_in_child)
