@@ -111,7 +111,7 @@ def error(status: int, name: str) -> tuple[int, Any]:
 
 
 @contextlib.contextmanager
-def fake_registry(port: int = 0) -> Iterator[FakeRegistry]:
+def fake_registry(port: int = 0, host: str = "127.0.0.1") -> Iterator[FakeRegistry]:
     registry = FakeRegistry()
 
     class Handler(BaseHTTPRequestHandler):
@@ -160,7 +160,7 @@ def fake_registry(port: int = 0) -> Iterator[FakeRegistry]:
         def log_message(self, *_: object) -> None:
             pass
 
-    with ThreadingHTTPServer(("127.0.0.1", port), Handler) as server:
+    with ThreadingHTTPServer((host, port), Handler) as server:
         server.daemon_threads = True
         registry.port = server.server_address[1]
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
@@ -215,7 +215,12 @@ def serve(tmp_path: Path) -> Iterator[Serve]:
     started: list[Service] = []
 
     def serve(
-        registry: str, arguments: list[str], processes: int = 1, namespace: str = "web", port: int = 0
+        registry: str,
+        arguments: list[str],
+        processes: int = 1,
+        namespace: str = "web",
+        port: int = 0,
+        host: str = "127.0.0.1",
     ) -> Service:
         port = port or free_port()
         # Each process that registers leaves a file there.
@@ -231,7 +236,7 @@ def serve(tmp_path: Path) -> Iterator[Serve]:
             "STARTED": str(folder),
             "REGISTRY": registry,
             "KENGER_REGISTRY_NAMESPACE": namespace,
-            "KENGER_REGISTRY_HOST": "127.0.0.1",
+            "KENGER_REGISTRY_HOST": host,
             "KENGER_REGISTRY_PORT": str(port),
             "KENGER_REGISTRY_HEALTH_PATH": "/",
             "KENGER_REGISTRY_VERSION": "kit",

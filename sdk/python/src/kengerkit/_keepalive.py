@@ -10,7 +10,7 @@ import queue
 import random
 import time
 from contextvars import Context, ContextVar
-from typing import Callable, Optional, Protocol
+from typing import Callable, NamedTuple, Optional, Protocol
 
 import requests
 
@@ -50,13 +50,22 @@ END_MARGIN = 2.0
 DEREGISTER_RESERVE = 1.0
 #: An exiting master does not try the deregistration that a worker has given up this many seconds ago.
 WORKER_GAVE_UP_WITHIN = 10.0
+#: For this many seconds after a process has changed its detected address, those on standby detect theirs again.
+MOVE_FOLLOWED_WITHIN = 10.0
 
 #: The caller of the current hook. A master calls hooks in its main thread.
 caller: ContextVar[Optional["KeepAlive"]] = ContextVar("kengerkit", default=None)
 
 
+class Place(NamedTuple):
+    host: str
+    #: Names the node in logs and markers.
+    address: str
+    processes: Processes
+
+
 class Hooks(Protocol):
-    """The methods of `ServiceRegistry` that subclasses override. They report their errors in `KeepAlive.hook_error`."""
+    """The methods of `ServiceRegistry`. Subclasses override the public ones, whose errors go to `hook_error`."""
 
     def register(self) -> bool: ...
 
@@ -64,20 +73,15 @@ class Hooks(Protocol):
 
     def deregister(self) -> bool: ...
 
+    def _place(self) -> Place: ...
+
+    def _detect_host_again(self) -> bool: ...
+
 
 class KeepAlive:
-    """Keeps `node` registered from `begin` to `stop`. `address` names it in logs. Times are in seconds."""
+    """Keeps `node` registered from `begin` to `stop`. Times are in seconds."""
 
-    def __init__(
-        self,
-        hooks: Hooks,
-        node: Node,
-        processes: Processes,
-        address: str,
-        interval: float,
-        drain_timeout: float,
-        deregisters: bool,
-    ) -> None:
+    def __init__(self, hooks: Hooks, node: Node, interval: float, drain_timeout: float, deregisters: bool) -> None:
         # A subclass that is older than gevent's monkey patch could not be joined.
         self._thread = new_thread("kengerkit", self._run)
         # Started in advance, because a signal handler cannot start it, and the other thread may be in a request then.
@@ -87,19 +91,12 @@ class KeepAlive:
         self.hooks = hooks
         self.hook_error: Optional[Exception] = None
         self._node = node
-        self._ownership = Ownership(node, address)
-        self._guard = PortGuard(node, self._ownership, address)
-        self._may_be_bystander = not (node.is_registered or is_gunicorn_worker())
-        self._address = address
+        self._begin_at(hooks._place())
         self._interval = interval
         #: The wait between heartbeats, and the longest wait after errors.
         self._wait_max = max(interval, WAIT_MIN)
         self._drain_timeout = drain_timeout
         self._deregisters = deregisters
-        self._processes = processes
-        self._is_first = False
-        #: Whether the registry is known to accept the registration that waits for its port.
-        self._is_checked = False
         self._is_ending = False
         self._failures = 0
         self._last_error: Optional[Exception] = None
@@ -114,6 +111,30 @@ class KeepAlive:
         #: Tells the watchdog of each request to stop with False, and of the end with True.
         self._has_ended: queue.SimpleQueue[bool] = queue.SimpleQueue()
         self._first_result: queue.SimpleQueue[Optional[Exception]] = queue.SimpleQueue()
+
+    def _begin_at(self, place: Place) -> None:
+        self._host, self.address, self._processes = place
+        self._ownership = Ownership(self._node, self.address)
+        self._guard = PortGuard(self._node, self._ownership, self.address)
+        self._may_be_bystander = not (self._node.is_registered or is_gunicorn_worker())
+        self._is_first = False
+        #: Whether the registry is known to accept the registration that waits for its port.
+        self._is_checked = False
+
+    def _follow_host(self) -> None:
+        """If the host has changed, joins the processes that serve the new address."""
+        if self._processes.has_moved(within=MOVE_FOLLOWED_WITHIN):
+            self.hooks._detect_host_again()
+        if self._node.address()["host"] == self._host:
+            return
+
+        self._ownership.close()
+        self._processes.move()
+        self._begin_at(self.hooks._place())
+        self._guard.look()
+        if self._is_ending:
+            self._processes.is_first()
+            self._processes.change(State.ENDS)
 
     def start(self) -> None:
         self._watchdog.start()
@@ -226,7 +247,7 @@ class KeepAlive:
         try:
             self._end(exits)
         except Exception as error:
-            log.warning("%s was not deregistered: %s", self._address, error)
+            log.warning("%s was not deregistered: %s", self.address, error)
             if is_temporary(error):
                 self._node.give_up(self._stop_requested_at)
                 self._processes.give_up()
@@ -240,19 +261,20 @@ class KeepAlive:
         """Lets the program end, although the thread may still be at work."""
         if self._thread.is_alive():
             if not self._is_abandoned:
-                log.warning("%s is not deregistered yet, because the registry does not respond", self._address)
+                log.warning("%s is not deregistered yet, because the registry does not respond", self.address)
             self.abandon()
             self._node.give_up(self._stop_requested_at)
             self._processes.give_up()
         _signals.release(self)
 
-    def _step(self) -> float:
+    def _step(self, may_move: bool = True) -> float:
         """Registers the node or sends a heartbeat, if this process has to. Returns the wait before the next step."""
         try:
             if self._node.is_withdrawn:
                 # Sends nothing, but an override may decide to register again.
                 self._context.run(self.hooks.heartbeat)
                 return self._wait_max
+            self._follow_host()
             if self._awaits_port():
                 return self._wait_max
             was_first, self._is_first = self._is_first, not self._is_bystander() and self._processes.is_first()
@@ -263,9 +285,13 @@ class KeepAlive:
             self._ownership.announce()
             # The process that sent the heartbeats before may have been of another version of the service.
             if not (was_first and self._node.is_registered):
+                if may_move and self.hooks._detect_host_again():
+                    self._node.is_registered = False
+                    return self._step(may_move=False)
                 self._call(self.hooks.register)
                 self._node.is_registered = True
-                log.info("%s is registered", self._address)
+                self._follow_host()
+                log.info("%s is registered", self.address)
                 # Only the answer to a heartbeat has the time to live.
                 return WAIT_MIN
             self._call(self.hooks.heartbeat)
@@ -273,7 +299,7 @@ class KeepAlive:
             return self._wait_after(error)
         if self._failures:
             # A warning, so that every log that shows an outage also shows its end.
-            log.warning("the registry confirms %s again", self._address)
+            log.warning("the registry confirms %s again", self.address)
         self._failures = 0
         self._remind_at = 0
         if ttl := self._node.ttl:
@@ -325,14 +351,14 @@ class KeepAlive:
         self._failures += 1
         self._last_error = error
         if self._failures == 1 and isinstance(error, NotFoundError):
-            log.warning("the registry does not know %s any more, registering it again", self._address)
+            log.warning("the registry does not know %s any more, registering it again", self.address)
             return 0
         if time.monotonic() >= self._remind_at:
             self._logged_causes.clear()
             self._remind_at = time.monotonic() + REMINDER_INTERVAL
         if _cause(error) not in self._logged_causes:
             self._logged_causes.add(_cause(error))
-            log.warning("the registry did not confirm %s, trying again: %s", self._address, error)
+            log.warning("the registry did not confirm %s, trying again: %s", self.address, error)
         wait = WAIT_MIN * 2 ** min(self._failures, DOUBLINGS_MAX)
         return min(wait, self._wait_max) * random.uniform(0.5, 1)
 
@@ -351,7 +377,7 @@ class KeepAlive:
         if self._processes.others() if exits else not self._is_last():
             return
         if self._ownership.has_other_owner():
-            log.info("%s stays registered, because another process serves it", self._address)
+            log.info("%s stays registered, because another process serves it", self.address)
             return
         if exits and is_worker():
             # The server starts another worker, whose registration ends the mark. If it does not, the node expires.
@@ -365,7 +391,7 @@ class KeepAlive:
         try:
             self._call(self.hooks.deregister)
             self._node.is_registered = False
-            log.info("%s is deregistered", self._address)
+            log.info("%s is deregistered", self.address)
         except requests.RequestException:
             # Gateways will continue to send requests, so a wait would not help.
             must_wait = False
@@ -382,6 +408,7 @@ class KeepAlive:
         """
         started = next_step = time.monotonic()
         while True:
+            self._follow_host()
             now = time.monotonic()
             others = self._processes.others()
             if State.SERVES in others:

@@ -87,22 +87,37 @@ class Processes:
 
         self._update(change)
 
+    def move(self) -> None:
+        """Leaves for another address. No entry stays, because it would keep the children from joining."""
+        self._update(lambda table: table.pop(self._pid, None))
+        self._mark("moved")
+
+    def has_moved(self, within: float) -> bool:
+        """Returns whether a process has left for another address in the last seconds."""
+        return self._was_marked("moved", within)
+
     def give_up(self) -> None:
         """Leaves without a deregistration, so that neither workers nor their master wait for the registry again."""
         self.change(State.LEFT)
-        if fcntl is not None:
-            with contextlib.suppress(OSError):
-                self._given_up_file().touch()
+        self._mark("given-up")
 
     def was_given_up(self, within: float) -> bool:
         """Returns whether a process has given up in the last seconds. The table forgets those that have ended."""
+        return self._was_marked("given-up", within)
+
+    def _mark(self, event: str) -> None:
         if fcntl is not None:
             with contextlib.suppress(OSError):
-                return 0 <= time.time() - self._given_up_file().stat().st_mtime < within
+                self._marker(event).touch()
+
+    def _was_marked(self, event: str, within: float) -> bool:
+        if fcntl is not None:
+            with contextlib.suppress(OSError):
+                return 0 <= time.time() - self._marker(event).stat().st_mtime < within
         return False
 
-    def _given_up_file(self) -> Path:
-        return private_folder(self._directory) / f"{self._name}.given-up"
+    def _marker(self, event: str) -> Path:
+        return private_folder(self._directory) / f"{self._name}.{event}"
 
     def others(self) -> set[State]:
         """Returns the states of the other processes that have not left."""

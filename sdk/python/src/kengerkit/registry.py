@@ -4,19 +4,19 @@ import atexit
 import contextlib
 import logging
 import os
-import socket
 from collections.abc import Mapping
 from typing import Any, Callable, Optional
-from urllib.parse import urlsplit
 
-from . import _servers, _settings, _signals, _uwsgi
+import requests
+
+from . import _address, _servers, _settings, _signals, _uwsgi
 from ._children import Caller, find_caller
-from ._keepalive import KeepAlive, caller
+from ._keepalive import KeepAlive, Place, caller
 from ._listeners import listens_here
 from ._node import Node
 from ._processes import Processes
 from .client import KengerClient
-from .exceptions import NotFoundError, TrustError
+from .exceptions import KengerKitError, NotFoundError, TrustError
 
 log = logging.getLogger("kengerkit")
 
@@ -47,6 +47,8 @@ class ServiceRegistry:
     | `zone`               | `KENGER_REGISTRY_ZONE`               | none                     |
     | `drain_timeout`      | `KENGER_REGISTRY_DRAIN_TIMEOUT`      | 5 seconds                |
 
+    A detected `host` follows the route to the registry until the first registration succeeds.
+
     With `auto_deregister=False`, the end of the process and `stop` only end the heartbeats.
 
     Subclasses can override `register`, `heartbeat` and `deregister`, which the background thread calls, and `stop`.
@@ -75,7 +77,11 @@ class ServiceRegistry:
         self.port = port or int(_setting("PORT") or 0)
         if not self.port:
             raise ValueError("name the port of the service: the argument `port`, or KENGER_REGISTRY_PORT")
-        self.host = host or _setting("HOST") or self._get_local_ip()
+        host = host or _setting("HOST")
+        self.host = host or self._get_local_ip()
+        has_own_detection = getattr(self._get_local_ip, "__func__", None) is not _DETECTION
+        #: The value of `host` while it may still change: a VPN may come up after the service.
+        self._provisional_host = None if host or has_own_detection else self.host
         self.weight = int(_setting("WEIGHT") or 100) if weight is None else weight
         self.health_path = health_path or _setting("HEALTH_PATH") or _UnsetPath("/api/status")
         self.heartbeat_interval = heartbeat_interval or _settings.seconds(
@@ -140,6 +146,9 @@ class ServiceRegistry:
         # The same address can be registered in several clusters.
         return Processes(f"{self.namespace}/{self.host}:{self.port} {self._client._http.members}")
 
+    def _place(self) -> Place:
+        return Place(self.host, f"{self.namespace}/{self.host}:{self.port}", self._process_table())
+
     def _resume(self) -> None:
         """Starts in a new worker. If its master sends the heartbeats, the worker only holds its signals."""
         is_mule = _uwsgi.module() and not _uwsgi.is_worker()
@@ -147,11 +156,8 @@ class ServiceRegistry:
             self._start(KeepAlive.start)
 
     def _start(self, begin: Callable[[KeepAlive], None]) -> None:
-        address = f"{self.namespace}/{self.host}:{self.port}"
-        processes = self._process_table()
-        keepalive = KeepAlive(
-            self, self._node, processes, address, self.heartbeat_interval, self.drain_timeout, self.auto_deregister
-        )
+        keepalive = KeepAlive(self, self._node, self.heartbeat_interval, self.drain_timeout, self.auto_deregister)
+        address = keepalive.address
         # A signal would wait for ever for a thread that does not run.
         has_thread = _servers.check_options(registers=True) and not _servers.forbids_threads()
         if self.auto_deregister and has_thread and not _signals.hold_for(keepalive):
@@ -180,7 +186,8 @@ class ServiceRegistry:
         self._node.is_withdrawn = False
         if not self._calling_keepalive():
             self._node.is_requested = True
-        return self._succeeds("registered", self._node.register)
+            self._detect_host_again()
+        return self._succeeds("registered", self._register)
 
     def deregister(self) -> bool:
         """Deregisters the service at once, and returns whether that succeeded.
@@ -240,7 +247,40 @@ class ServiceRegistry:
         self._node.is_registered = value
 
     def _get_local_ip(self) -> str:
-        return _address_towards(self._client._http.members)
+        return _address.detect(self._client._http.members)
+
+    def _register(self) -> None:
+        """The route can change while the request goes from member to member, so the address is checked afterwards."""
+        try:
+            self._node.register()
+        except KengerKitError:
+            if not self._detect_host_again():
+                raise
+            self._node.register()
+
+        if host := self._changed_host():
+            # Otherwise, the node expires.
+            with contextlib.suppress(KengerKitError, requests.RequestException):
+                self._node.deregister()
+            self._move_to(host)
+            self._node.register()
+        self._provisional_host = None
+
+    def _detect_host_again(self) -> bool:
+        """Returns whether `host` has changed."""
+        if host := self._changed_host():
+            self._move_to(host)
+        return bool(host)
+
+    def _changed_host(self) -> Optional[str]:
+        # By identity, because the program may have assigned the same address.
+        if self.host is not self._provisional_host:
+            return None
+        return _address.detect_change(self._client._http.members, self.host, int(self.port))
+
+    def _move_to(self, host: str) -> None:
+        log.info("the service now reaches the registry from %s instead of %s", host, self.host)
+        self.host = self._provisional_host = host
 
     def _calling_keepalive(self) -> Optional[KeepAlive]:
         """Returns the background thread if it is the caller. It logs and retries failures itself."""
@@ -275,24 +315,9 @@ class ServiceRegistry:
         return body
 
 
+#: To tell whether a program has replaced it.
+_DETECTION = ServiceRegistry._get_local_ip
+
+
 def _setting(name: str) -> Optional[str]:
     return _settings.variable(f"KENGER_REGISTRY_{name}")
-
-
-def _address_towards(members: list[str]) -> str:
-    """Returns the address from which this machine reaches the registry, or else other machines."""
-    address = None
-    # The only member may be a gateway on this machine. The last address is reserved for documentation, and stands for
-    # any behind the default route.
-    for url in map(urlsplit, [*members, "http://192.0.2.1"]):
-        with contextlib.suppress(OSError, ValueError):
-            for family, _, _, _, member in socket.getaddrinfo(url.hostname, url.port or 80, type=socket.SOCK_DGRAM):
-                with socket.socket(family, socket.SOCK_DGRAM) as probe:
-                    # Selects a route, and sends nothing.
-                    probe.connect(member)
-                    address = str(probe.getsockname()[0])
-                if address != "::1" and not address.startswith("127."):
-                    return address
-    if address is None:
-        log.warning("the address of this machine is unknown, because there is no route to the registry: set `host`")
-    return "127.0.0.1"
