@@ -1,4 +1,4 @@
-"""`kenger-release` with the Compose of Debian 13, and with the scripts and records of releases 0.7 to 0.10."""
+"""`kenger-release` with the Compose of Debian 13, and with the scripts and records of releases 0.7 to 0.11."""
 
 import json
 import os
@@ -14,10 +14,11 @@ from stack import PREFIX, docker, run
 OLD_BINS = {
     "0.8": os.environ.get("KENGER_TEST_BIN_0_8"),
     "0.9": os.environ.get("KENGER_TEST_BIN_0_9"),
-    "0.10": os.environ.get("KENGER_OLD_BIN"),
+    "0.10": os.environ.get("KENGER_TEST_BIN_0_10"),
+    "0.11": os.environ.get("KENGER_OLD_BIN"),
 }
 needs_old_releases = pytest.mark.skipif(
-    not all(OLD_BINS.values()), reason="needs releases 0.8 to 0.10: cargo xtask test --step docker-servers"
+    not all(OLD_BINS.values()), reason="needs releases 0.8 to 0.11: cargo xtask test --step docker-servers"
 )
 
 
@@ -79,8 +80,8 @@ def test_an_old_compose_names_the_external_network_by_its_id(kenger, old_compose
 
 @pytest.mark.parametrize(
     ("commit", "fields"),
-    [("635748f5", {}), ("033bb8b8", {"build": "."}), ("051d1a11", {}), ("57b2208b", {})],
-    ids=["0.7", "0.8", "0.9", "0.10"],
+    [("635748f5", {}), ("033bb8b8", {"build": "."}), ("051d1a11", {}), ("57b2208b", {}), ("7d04afbb", {})],
+    ids=["0.7", "0.8", "0.9", "0.10", "0.11"],
 )
 def test_the_script_of_an_earlier_release_releases_and_rolls_back(kenger, tmp_path, commit, fields):
     script = kenger.directory / "released-script"

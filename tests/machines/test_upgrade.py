@@ -1,49 +1,59 @@
-"""Applications that release 0.10 has deployed keep running through the upgrade, and work with all of `kenger app`."""
+"""Applications of an earlier release keep running through the upgrade, and work with all of `kenger app`."""
 
 import os
 import shlex
 import shutil
+from typing import NamedTuple
 
-import pytest
 from lab import HERE, HOST, eventually, run
 from test_app import COMMAND, SECRET, deploy, programs, runs, serves, status, upload
 from test_getting_started import QUICK_ROLLOUTS
 from test_habits import ROLLBACK, THROUGH_THE_LINK, deploy_link, runs_the_files_of, switch_link
 
-# The commit of $KENGER_OLD_BIN: `LATEST_RELEASE` in xtask.
-RELEASE = "57b2208b"
-CONTROL = "Package: kenger\nVersion: 0.10.0-1\nArchitecture: all\nMaintainer: none\nDescription: release 0.10\n"
+CONTROL = "Package: kenger\nVersion: {0}.0-1\nArchitecture: all\nMaintainer: none\nDescription: release {0}\n"
 
 
-def old_package(directory):
+class Release(NamedTuple):
+    number: str
+    commit: str
+    program_variable: str
+
+
+# As in xtask/src/upgrade.rs.
+LATEST_RELEASE = Release("0.11", "7d04afbb", "KENGER_OLD_BIN")
+RELEASE_0_10 = Release("0.10", "57b2208b", "KENGER_TEST_BIN_0_10")
+
+
+def old_package(directory, release):
     """Packs the program, units and maintainer scripts of the release."""
     root = directory / "package"
     for source, target in [("packaging/debian", "DEBIAN"), ("src/machine/units", "usr/lib/systemd/system")]:
         (root / target).mkdir(parents=True)
-        run("git", "-C", HERE / "../..", "archive", "--output", directory / "part.tar", f"{RELEASE}:{source}")
+        run("git", "-C", HERE / "../..", "archive", "--output", directory / "part.tar", f"{release.commit}:{source}")
         run("tar", "-xf", directory / "part.tar", "-C", root / target)
     run("chmod", "-R", "755", root / "DEBIAN")
-    (root / "DEBIAN/control").write_text(CONTROL)
+    (root / "DEBIAN/control").write_text(CONTROL.format(release.number))
 
     (root / "usr/bin").mkdir()
-    shutil.copy(os.environ["KENGER_OLD_BIN"], root / "usr/bin/kenger")
+    shutil.copy(os.environ[release.program_variable], root / "usr/bin/kenger")
     (root / "usr/bin/kengerctl").symlink_to("kenger")
     run("dpkg-deb", "-Znone", "--build", root, directory / "old.deb")
     return directory / "old.deb"
 
 
-@pytest.fixture
-def machine(lab, monkeypatch):
-    """A server of the release, with a route to the shop."""
-    monkeypatch.setenv("OLD_DEB", str(old_package(lab.directory)))
+def old_machine(lab, monkeypatch, release):
+    """Returns a server of the release, with a route to the shop."""
+    monkeypatch.setenv("OLD_DEB", str(old_package(lab.directory, release)))
     machine = lab.add_machine()
     machine.install("OLD_DEB")
-    assert " 0.10." in machine.sh("kenger --version")
+    assert f" {release.number}." in machine.sh("kenger --version")
     lab.init(machine).sh(f"kengerctl route set {HOST} shop")
     return machine
 
 
-def test_links_and_stops_of_the_latest_release(machine):
+def test_links_and_stops_of_release_0_10(lab, monkeypatch):
+    """That release leaves the link in the command, where later ones put its target."""
+    machine = old_machine(lab, monkeypatch, RELEASE_0_10)
     deploy_link(machine, "v1", THROUGH_THE_LINK)
     deploy_link(machine, "v2")
     machine.install()
@@ -72,7 +82,9 @@ def test_links_and_stops_of_the_latest_release(machine):
     runs_the_files_of(machine, "v5")
 
 
-def test_applications_of_the_latest_release(lab, machine):
+def test_applications_of_the_latest_release(lab, monkeypatch):
+    machine = old_machine(lab, monkeypatch, LATEST_RELEASE)
+
     # Most commands rewrite the unit, so each gets a separate application.
     flags = f"--now -e SECRET={shlex.quote(SECRET)} -e LD_BIND_NOW=1 --health-path /up {COMMAND}"
     for name in ("set", "reused", "stopped", "removed", "untouched"):

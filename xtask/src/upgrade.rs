@@ -43,8 +43,10 @@ pub(crate) const RELEASE_0_3: &str = "57e6473";
 pub(crate) const RELEASE_0_8: &str = "033bb8b8";
 /// Its `kenger-release` records no dependencies or one-shots.
 pub(crate) const RELEASE_0_9: &str = "051d1a11";
-/// Release 0.10.
-pub(crate) const LATEST_RELEASE: &str = "57b2208b";
+/// Its `kenger deploy` keeps links in a command unresolved.
+pub(crate) const RELEASE_0_10: &str = "57b2208b";
+/// Release 0.11.
+pub(crate) const LATEST_RELEASE: &str = "7d04afbb";
 /// Long enough to upgrade three members.
 pub(crate) const SECONDS_DEFAULT: u32 = 40;
 

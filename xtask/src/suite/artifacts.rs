@@ -20,6 +20,8 @@ const OLD_COMPOSE: &str = "KENGER_TEST_OLD_COMPOSE";
 const BIN_0_8: &str = "KENGER_TEST_BIN_0_8";
 /// `kenger` of release 0.9.
 const BIN_0_9: &str = "KENGER_TEST_BIN_0_9";
+/// `kenger` of release 0.10.
+const BIN_0_10: &str = "KENGER_TEST_BIN_0_10";
 /// The image with systemd, in which the package is installed.
 const MACHINE_IMAGE: &str = "KENGER_TEST_MACHINE_IMAGE";
 /// The same with PostgreSQL.
@@ -64,11 +66,15 @@ impl Suite {
             self.check_pytest("accelerated year", &[]);
             self.real_applications();
             self.with_release("applications of the latest release", upgrade::LATEST_RELEASE, |suite| {
-                suite
-                    .pytest(&suite.current_step, &[])
-                    .map_or_else(Done::from, |mut command| suite.run(&mut command))
+                suite.upgraded_applications().unwrap_or_else(Done::from)
             });
         }
+    }
+
+    fn upgraded_applications(&self) -> Result<Done, Outcome> {
+        let mut pytest = self.pytest(&self.current_step, &[])?;
+        let program = upgrade::build(&self.root, upgrade::RELEASE_0_10).map_err(Outcome::Failed)?;
+        Ok(self.run(pytest.env(BIN_0_10, program)))
     }
 
     fn real_applications(&mut self) {
@@ -134,7 +140,11 @@ impl Suite {
         let compose = lints::downloaded("Compose", || tools::old_docker_compose(&self.target))?;
 
         let mut pytest = self.pytest("docker servers", &[])?;
-        for (variable, commit) in [(BIN_0_8, upgrade::RELEASE_0_8), (BIN_0_9, upgrade::RELEASE_0_9)] {
+        for (variable, commit) in [
+            (BIN_0_8, upgrade::RELEASE_0_8),
+            (BIN_0_9, upgrade::RELEASE_0_9),
+            (BIN_0_10, upgrade::RELEASE_0_10),
+        ] {
             pytest.env(variable, upgrade::build(&self.root, commit).map_err(Outcome::Failed)?);
         }
         self.with_current_engine(pytest.env(OLD_COMPOSE, compose), &[])
