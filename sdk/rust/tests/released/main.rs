@@ -18,6 +18,8 @@ mod v0_8;
 mod v0_9;
 #[rustfmt::skip]
 mod v0_10;
+#[rustfmt::skip]
+mod v0_11;
 
 use std::any::TypeId;
 
