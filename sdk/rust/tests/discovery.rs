@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use common::feed::{FOREIGN, OURS, bookmark, bookmark_of, cut, event, open};
-use common::{Member, builder, client, error, nobody, node_json};
+use common::{Member, builder, client, deaf, error, hung, nobody, node_json};
 use kenger_sdk::{Client, Discovery, Error};
 use kenger_testkit::Poller;
 use kenger_types::{ErrorCode, Revision};
@@ -194,6 +194,30 @@ async fn ready_outwaits_a_failover_although_a_stale_state_has_arrived() {
     };
     let (view, ()) = tokio::join!(discovery.ready(), election);
     assert_eq!(view.unwrap().revision(), Revision(9));
+}
+
+#[tokio::test]
+async fn ready_returns_the_current_state_whatever_is_wrong_with_the_first_members() {
+    let (_frozen, frozen) = hung().await;
+    let (_also_frozen, also_frozen) = hung().await;
+    let (_dropping, dropping) = deaf().await;
+    let isolated = isolated_member(5).await;
+    let (current, has_leader) = returning_member().await;
+    has_leader.store(true, Ordering::SeqCst);
+
+    for broken in [
+        vec![nobody()],
+        vec![frozen.clone()],
+        vec![dropping.clone()],
+        vec![frozen.clone(), also_frozen],
+        vec![frozen, isolated.url()],
+        vec![isolated.url(), dropping],
+    ] {
+        let client = builder().endpoints(broken.iter().cloned().chain([current.url()])).build().unwrap();
+        let discovery = discover(&client);
+        assert_eq!(discovery.ready().await.unwrap().revision(), Revision(9), "{broken:?}");
+        assert!(discovery.error().is_none(), "{broken:?}");
+    }
 }
 
 #[tokio::test]

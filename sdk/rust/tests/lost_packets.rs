@@ -6,26 +6,16 @@ mod common;
 
 use std::time::Duration;
 
-use common::{Member, error, nobody, node_json, ok};
+use common::{Member, deaf, error, nobody, node_json, ok};
 use kenger_sdk::{Client, Consistency, Error};
 use kenger_types::ErrorCode;
 use kenger_types::api::NodeWeight;
 use serde_json::json;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Returns a listener with a full accept queue, and its address.
-async fn deaf() -> (TcpListener, String) {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let listener = socket.listen(0).unwrap();
-    let address = listener.local_addr().unwrap();
-    TcpStream::connect(address).await.unwrap();
-    (listener, address.to_string())
-}
 
 /// Returns an address of the member at which the first attempts to connect time out.
 async fn lossy(member: &Member) -> String {

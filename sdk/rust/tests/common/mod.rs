@@ -198,6 +198,16 @@ pub(crate) async fn hung() -> (TcpListener, String) {
     (listener, url)
 }
 
+/// Returns a listener with a full accept queue, and its address. The kernel drops attempts to connect to it.
+pub(crate) async fn deaf() -> (TcpListener, String) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let listener = socket.listen(0).unwrap();
+    let address = listener.local_addr().unwrap();
+    TcpStream::connect(address).await.unwrap();
+    (listener, address.to_string())
+}
+
 /// Returns an address that refuses connections. Its port remains bound, so that no other test gets it.
 pub(crate) fn nobody() -> String {
     let socket = Box::leak(Box::new(TcpSocket::new_v4().unwrap()));
