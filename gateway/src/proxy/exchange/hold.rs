@@ -85,12 +85,11 @@ fn admit(context: &RequestContext<'_>, held: Option<Box<Held>>, error: ProxyErro
         return None;
     }
 
-    // The route may have moved to another namespace.
-    let held = match held.filter(|held| Arc::ptr_eq(&held.table, &table)) {
-        Some(held) => held,
-        None => Box::new(Held { ticket: table.hold_queue.join()?, table, since }),
-    };
     let has_node = !matches!(current.serving, Serving::Unavailable(_));
+    // The route may have moved to another namespace.
+    let Some(held) = held.filter(|held| Arc::ptr_eq(&held.table, &table)) else {
+        return Some(Box::new(Held { ticket: table.hold_queue.join(has_node, now)?, table, since }));
+    };
     held.table.hold_queue.retry(held.ticket, has_node, now);
     Some(held)
 }

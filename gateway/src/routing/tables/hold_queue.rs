@@ -60,19 +60,28 @@ impl HoldQueue {
         self.lock().waiting()
     }
 
-    /// Returns `None` if the queue is full. The request must then call [`Self::retry`], and finally [`Self::leave`].
-    pub(crate) fn join(&self) -> Option<Ticket> {
+    /// Lets a new request wait for the next round. It must finally call [`Self::leave`]. Returns `None` if the queue is full.
+    pub(crate) fn join(&self, has_node: bool, now: Instant) -> Option<Ticket> {
         let mut state = self.lock();
-        state.tickets += 1;
         // Those with a turn may come back.
-        (state.waiting() + state.turns_taken < WAITING_MAX).then_some(Ticket(state.tickets))
+        if state.waiting() + state.turns_taken >= WAITING_MAX {
+            return None;
+        }
+
+        state.tickets += 1;
+        let ticket = Ticket(state.tickets);
+        state.fail(ticket, has_node);
+        // The request had no turn to end. But without a node, long polls of an earlier gap must give theirs up.
+        if !has_node {
+            state.end_turn(now);
+        }
+        Some(ticket)
     }
 
-    /// Ends a failed try, and lets the request wait for the next round. The schedule starts only once there is a node.
+    /// Ends the turn of a failed try, and lets the request wait for the next round.
     pub(crate) fn retry(&self, ticket: Ticket, has_node: bool, now: Instant) {
         let mut state = self.lock();
-        state.failed.insert(ticket, Waker::noop().clone());
-        state.schedule.take_if(|_| !has_node);
+        state.fail(ticket, has_node);
         state.end_turn(now);
     }
 
@@ -106,6 +115,12 @@ impl HoldQueue {
 impl State {
     fn waiting(&self) -> usize {
         self.failed.len() + self.queued.len()
+    }
+
+    /// The schedule starts only once there is a node.
+    fn fail(&mut self, ticket: Ticket, has_node: bool) {
+        self.failed.insert(ticket, Waker::noop().clone());
+        self.schedule.take_if(|_| !has_node);
     }
 
     fn end_turn(&mut self, now: Instant) {

@@ -35,9 +35,7 @@ impl Simulation {
     /// Adds requests, which then try in vain for longer than a schedule lasts.
     fn hold(&mut self, requests: usize) {
         for _ in 0..requests {
-            let ticket = self.queue.join().unwrap();
-            self.queue.retry(ticket, false, self.now);
-            self.waiting.push(ticket);
+            self.waiting.push(self.queue.join(false, self.now).unwrap());
         }
         for _ in 0..12 {
             self.now += Duration::from_secs(1);
@@ -128,9 +126,23 @@ fn long_polls_of_one_gap_neither_slow_nor_hasten_the_next() {
 #[test]
 fn a_full_queue_has_room_again_when_a_request_leaves() {
     let Simulation { queue, now, waiting } = Simulation::holding(WAITING_MAX);
-    assert_eq!(queue.join(), None);
+    assert_eq!(queue.join(false, now), None);
 
     queue.leave(waiting[7], now);
     assert_eq!(queue.waiting(), WAITING_MAX - 1);
-    assert!(queue.join().is_some());
+    assert!(queue.join(false, now).is_some());
+}
+
+#[test]
+fn new_requests_that_a_node_refuses_give_no_turns() {
+    let Simulation { queue, mut now, waiting } = Simulation::holding(150);
+    now += ROUND_INTERVAL;
+    let with_turn =
+        || waiting.iter().filter(|ticket| queue.poll_turn(**ticket, Waker::noop(), now).is_none()).count();
+    assert_eq!(with_turn(), TURNS);
+
+    for _ in 0..50 {
+        queue.join(true, now).unwrap();
+    }
+    assert_eq!(with_turn(), TURNS);
 }
