@@ -159,8 +159,8 @@ impl DataDir {
     /// schema is written.
     pub(crate) fn require(&mut self, schema: Schema) -> io::Result<()> {
         if schema > self.schema {
+            self.write_manifest(schema, true, None)?;
             self.schema = schema;
-            self.write_manifest(true, None)?;
         }
         Ok(())
     }
@@ -217,14 +217,19 @@ impl DataDir {
     }
 
     fn write(&self, complete: bool, quarantined: Option<Quarantined>) -> Result<(), StartError> {
-        self.write_manifest(complete, quarantined).map_err(|error| {
+        self.write_manifest(self.schema, complete, quarantined).map_err(|error| {
             StartError::data_dir(&self.path, format!("cannot write {MANIFEST_FILE}: {error}"))
         })
     }
 
-    fn write_manifest(&self, complete: bool, quarantined: Option<Quarantined>) -> io::Result<()> {
+    fn write_manifest(
+        &self,
+        schema: Schema,
+        complete: bool,
+        quarantined: Option<Quarantined>,
+    ) -> io::Result<()> {
         let engine = self.kind.name().to_owned();
-        let format = self.schema.number();
+        let format = schema.number();
         let manifest = Manifest { format, engine, complete, opens: self.opens, quarantined };
         manifest.write(&*self.disk, &self.path)
     }
@@ -242,4 +247,29 @@ pub(crate) fn lock(disk: &dyn Disk, path: &Path) -> Result<DiskLock, StartError>
         let reason = "another process uses it; stop that process, or give each member its own directory";
         StartError::data_dir(path, reason.to_owned())
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::env::Env;
+
+    #[test]
+    fn a_schema_counts_only_once_the_manifest_has_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = Arc::clone(&Env::system().disk_io().disk);
+        let mut data_dir = DataDir::open(&disk, directory.path(), StoreKind::Redb).unwrap();
+        let in_the_way = directory.path().join(format!("{MANIFEST_FILE}.new"));
+
+        fs::create_dir(&in_the_way).unwrap();
+        data_dir.require(Schema::NEWEST).unwrap_err();
+        assert_eq!(data_dir.schema(), Schema::default());
+
+        fs::remove_dir(&in_the_way).unwrap();
+        data_dir.require(Schema::NEWEST).unwrap();
+        let (_, stored) = manifest::read(&*disk, directory.path()).unwrap().unwrap();
+        assert_eq!(stored, Schema::NEWEST);
+    }
 }
