@@ -24,6 +24,7 @@ impl Admission for PeerAdmission {
             self.check_replaced(hello)?;
             self.prevent_second_cluster(hello).await?;
             self.check_ends(hello)?;
+            self.check_removed(hello)?;
             if hello.purpose != Purpose::Probe {
                 self.check_cluster(hello).await?;
             }
@@ -84,6 +85,16 @@ impl PeerAdmission {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Refuses a data directory that has belonged to the cluster. Its member ends then, even if it never learned of its addition.
+    fn check_removed(&self, hello: &Hello) -> Result<(), Denial> {
+        if self.0.replica.past_members.was_removed(hello.from.incarnation) && self.0.has_removed(&hello.from)
+        {
+            let reason = format!("member {} was removed from the cluster", hello.from.member);
+            return Err(Denial::for_ever(reason, End::MemberRemoved));
+        }
+        Ok(())
     }
 
     /// Acts on the call of a cluster that this member does not belong to yet. See `membership/founding.rs`.

@@ -113,7 +113,7 @@ impl Parts {
         problems
     }
 
-    /// Returns true if this member leads, and the cluster has removed this data directory.
+    /// Returns true if this member leads, and the cluster has removed this data directory or never added it.
     pub(super) fn has_removed(&self, peer: &PeerIdentity) -> bool {
         let observer = &self.leader.observer;
         let metrics = observer.metrics();

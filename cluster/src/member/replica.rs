@@ -15,7 +15,7 @@ use crate::error::StartError;
 use crate::fatal::FirstFatalError;
 use crate::membership::FoundingGuard;
 use crate::peer::{IDENTITY_FILE, LocalIdentity, LocalMember, Peers, STARTS_FILE, Starts, Transport};
-use crate::raft::{self, ElectionGate, Machine, MachineStats, PeerNetwork, Raft, StateHandle};
+use crate::raft::{self, ElectionGate, Machine, MachineStats, PastMembers, PeerNetwork, Raft, StateHandle};
 use crate::storage::{self, Opened};
 use crate::trust::Authorities;
 
@@ -32,6 +32,7 @@ pub(super) struct Replica {
     pub(super) elections: Arc<ElectionGate>,
     pub(super) state: StateHandle,
     pub(super) machine_stats: Arc<MachineStats>,
+    pub(super) past_members: PastMembers,
 }
 
 impl Replica {
@@ -91,6 +92,7 @@ impl Replica {
             identity.adopt(ClusterId(env.random_u128())).await?;
         }
         let (state, machine_stats) = (machine.state(), machine.stats());
+        let past_members = machine.past_members();
         let local = LocalMember { env: env.clone(), transport, identity, starts, stop: stop.clone() };
         let local = Arc::new(local);
         let peers = Peers::new(Arc::clone(&local), config.members.clone());
@@ -106,7 +108,19 @@ impl Replica {
         let me = (config.id, local.identity.incarnation());
         let raft = raft::start(env, me, raft_config, network, store.log_store.clone(), machine).await?;
         compare_incarnation(&raft, &local.identity);
-        Ok(Self { local, authorities, seed, founding, store, peers, raft, elections, state, machine_stats })
+        Ok(Self {
+            local,
+            authorities,
+            seed,
+            founding,
+            store,
+            peers,
+            raft,
+            elections,
+            state,
+            machine_stats,
+            past_members,
+        })
     }
 }
 

@@ -178,9 +178,9 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
     let reports = PositionReports {
         observer: leader.observer.clone(),
         peers: replica.peers.clone(),
-        starts: Arc::clone(starts),
+        local: Arc::clone(&replica.local),
         obstacles: Arc::clone(&parts.obstacles),
-        incarnation: replica.local.identity.incarnation(),
+        past_members: replica.past_members.clone(),
         addresses: parts.config.own(),
         done: parts.introduced.clone(),
         stop: stop.clone(),

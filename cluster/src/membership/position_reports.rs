@@ -3,21 +3,22 @@
 //! addresses once a second. `peer/starts/mod.rs` has the reasons.
 //!
 //! The leader's response says if the cluster does not list this member. That ends a member which once belonged to
-//! the cluster. One whose addition was never committed waits, because the addition is repeated.
+//! the cluster, as far as it or the leader knows. One whose addition was never committed waits, because the addition is repeated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kenger_types::{Incarnation, MemberId};
+use kenger_types::MemberId;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::{Obstacle, Obstacles};
 use crate::config::StaticMember;
 use crate::leader::Observer;
-use crate::peer::{PeerAddress, Peers, Purpose, Refusal, Request, Response, Starts};
+use crate::peer::{LocalMember, PeerAddress, Peers, Purpose, Refusal, Request, Response};
+use crate::raft::PastMembers;
 use crate::storage::Position;
 
 /// A restarted member waits this long for the others before it takes part in Raft. It only takes that long if
@@ -35,9 +36,9 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct PositionReports {
     pub(crate) observer: Observer,
     pub(crate) peers: Peers,
-    pub(crate) starts: Arc<Starts>,
+    pub(crate) local: Arc<LocalMember>,
     pub(crate) obstacles: Arc<Obstacles>,
-    pub(crate) incarnation: Incarnation,
+    pub(crate) past_members: PastMembers,
     /// The configured addresses of this member.
     pub(crate) addresses: StaticMember,
     /// Cancelled when this member may take part in Raft.
@@ -54,14 +55,14 @@ impl PositionReports {
         let _ = timeout(INTRODUCTION_LIMIT, connecting).await;
         self.done.cancel();
         let mut reported = BTreeMap::new();
-        let mut was_added = false;
         loop {
             tokio::select! {
                 () = self.stop.cancelled() => return,
                 () = tokio::time::sleep(REPORT_INTERVAL) => {}
             }
-            self.starts.takes_part();
-            was_added |= self.is_added();
+            self.local.starts.takes_part();
+            // Before the report, because a response may be older than an addition.
+            let was_added = self.was_added();
             if was_added {
                 self.obstacles.withdraw(&Obstacle::NotAdded);
             }
@@ -71,12 +72,13 @@ impl PositionReports {
 
     /// Returns true if the log shows that the addition of this data directory was committed. A member gets its
     /// vote only after that.
-    fn is_added(&self) -> bool {
+    fn was_added(&self) -> bool {
+        let incarnation = self.local.identity.incarnation();
         let metrics = self.observer.metrics();
         let latest = metrics.membership_config.membership();
-        let votes = latest.voter_ids().any(|voter| voter == metrics.id);
-        let membership = if votes { latest } else { metrics.committed_membership_config.membership() };
-        membership.get_node(&metrics.id).is_some_and(|node| node.incarnation == self.incarnation)
+        let votes = latest.voter_ids().any(|voter| voter == metrics.id)
+            && latest.get_node(&metrics.id).is_some_and(|node| node.incarnation == incarnation);
+        votes || self.past_members.was_added(incarnation)
     }
 
     fn others(&self) -> Vec<PeerAddress> {
@@ -87,7 +89,7 @@ impl PositionReports {
 
     /// Reports the position to each member that does not know it yet, and to all while there is no leader.
     async fn report(&self, reported: &mut BTreeMap<MemberId, Position>, was_added: bool) {
-        let position = self.starts.position();
+        let position = self.local.starts.position();
         let mut others = self.others();
         let has_leader = self.observer.leadership().leader.is_some();
         others.retain(|other| !has_leader || reported.get(&other.member) != Some(&position));
@@ -96,9 +98,14 @@ impl PositionReports {
         for (other, answer) in others.iter().zip(join_all(reports).await) {
             match answer {
                 Ok(Response::Removed) if was_added => {
-                    self.starts.refused(Refusal::MemberRemoved(self.observer.id()));
+                    self.local.starts.refused(Refusal::MemberRemoved(self.observer.id()));
                 }
-                Ok(Response::Removed) => self.obstacles.report(Obstacle::NotAdded),
+                Ok(Response::Removed) => {
+                    // A leader that knows of the addition refuses a new connection, which ends this member.
+                    if self.local.identity_at(other.member, &other.address).await.is_some() {
+                        self.obstacles.report(Obstacle::NotAdded);
+                    }
+                }
                 Ok(_) => {
                     reported.insert(other.member, position);
                     self.peers.keep_connected(other);

@@ -19,6 +19,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot};
 use tokio::time::Instant;
 
+use super::past_members::PastMembers;
 use crate::error::StartError;
 use crate::raft_types::{Entry, LogId, Reply, TypeConfig};
 use crate::storage::{SnapshotFile, SnapshotMeta, Snapshots};
@@ -119,6 +120,7 @@ pub(crate) struct Machine {
     state: Arc<State>,
     applied: Option<LogId>,
     membership: StoredMembership,
+    past_members: PastMembers,
     published: Arc<ArcSwap<State>>,
     sink: Arc<dyn ApplySink>,
     snapshots: Snapshots,
@@ -149,10 +151,12 @@ impl Machine {
             state,
             applied: meta.last_log_id,
             membership: meta.last_membership,
+            past_members: PastMembers::default(),
             sink,
             snapshots,
             stats,
         };
+        machine.past_members.record(&machine.membership);
         machine.sink.replaced(&machine.state);
         Ok(machine)
     }
@@ -163,6 +167,10 @@ impl Machine {
 
     pub(crate) fn stats(&self) -> Arc<MachineStats> {
         Arc::clone(&self.stats)
+    }
+
+    pub(crate) fn past_members(&self) -> PastMembers {
+        self.past_members.clone()
     }
 
     /// Applies and publishes entries. Returns the reply to each.
@@ -188,6 +196,7 @@ impl Machine {
             EntryPayload::Blank => Reply::None,
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
+                self.past_members.record(&self.membership);
                 Reply::None
             }
             EntryPayload::Normal(proposal) => {
@@ -270,6 +279,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.state = Arc::clone(&state);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
+        self.past_members.record(&self.membership);
         self.published.store(Arc::clone(&state));
         self.stats.snapshot_begun();
         self.stats.snapshot_done();

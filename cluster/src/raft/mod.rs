@@ -9,6 +9,7 @@ mod election;
 mod heartbeat;
 mod machine;
 mod network;
+mod past_members;
 mod snapshot_sender;
 mod start;
 
@@ -16,4 +17,5 @@ pub(crate) use config::config;
 pub(crate) use election::ElectionGate;
 pub(crate) use machine::{ApplySink, Machine, MachineStats, Raft, StateHandle};
 pub(crate) use network::{APPEND_TIMEOUT, PeerNetwork};
+pub(crate) use past_members::PastMembers;
 pub(crate) use start::{begin_with, start, why_ended};

@@ -33,8 +33,8 @@ async fn three_and_a_spare() -> Cluster {
     cluster
 }
 
-/// Lets only the leader and the new member store its addition, and stops the leader. Returns another member.
-async fn lose_addition(cluster: &mut Cluster) -> Member {
+/// Lets only the leader and the new member store its addition. Returns the leader, and the followers, which are stopped.
+async fn add_without_majority(cluster: &mut Cluster) -> (u64, Vec<u64>) {
     let leader = cluster.agreed_among(&[1, 2, 3]).await;
     let followers = Vec::from_iter((1..NEW).filter(|id| *id != leader));
     for id in &followers {
@@ -44,6 +44,12 @@ async fn lose_addition(cluster: &mut Cluster) -> Member {
     let has_write = eventually("the new member has the log", || !ports(cluster.member(NEW)).is_empty());
     let (outcome, ()) = tokio::join!(cluster.member(leader).change_members(add(false)), has_write);
     assert!(outcome.is_err(), "{outcome:?}");
+    (leader, followers)
+}
+
+/// Replaces the leader before the addition is committed. Returns another member.
+async fn lose_addition(cluster: &mut Cluster) -> Member {
+    let (leader, followers) = add_without_majority(cluster).await;
     cluster.stop(leader).await;
 
     for id in &followers {
@@ -59,6 +65,11 @@ async fn waits_to_be_added(member: &Member) {
         reason = member.failed() => panic!("it has ended: {reason}"),
         () = eventually("it waits to be added", waits) => {}
     }
+}
+
+async fn ends_as_removed(member: &Member) {
+    let reason = timeout(PATIENCE, member.failed()).await.expect("it ends").to_string();
+    assert!(reason.contains("member 4 was removed from the cluster"), "{reason}");
 }
 
 async fn is_added_with_its_directory(cluster: &Cluster, by: &Member) {
@@ -113,8 +124,58 @@ async fn a_learner_or_voter_that_was_added_ends_when_it_is_removed() {
         if is_down {
             cluster.start(NEW).await.unwrap();
         }
-        let reason = timeout(PATIENCE, cluster.member(NEW).failed()).await.expect("it ends").to_string();
-        assert!(reason.contains("member 4 was removed from the cluster"), "{reason}");
+        ends_as_removed(cluster.member(NEW)).await;
+        cluster.stop_all().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_learner_ends_at_each_start_also_once_the_others_have_forgotten_it() {
+    let mut cluster = three_and_a_spare().await;
+    change_members(cluster.member(1), &add(true)).await;
+    register_until_committed(cluster.member(NEW), 8_001).await;
+    barrier(cluster.member(NEW)).await;
+    change_members(cluster.member(1), &MemberChange::Remove(MemberId(NEW))).await;
+    ends_as_removed(cluster.member(NEW)).await;
+    for id in 1..NEW {
+        barrier(cluster.member(id)).await;
+        cluster.config(id).compaction.snapshot_after_entries = 1;
+    }
+
+    cluster.stop_all().await;
+    for id in 1..NEW {
+        cluster.start(id).await.unwrap();
+    }
+    register_until_committed(cluster.member(1), 8_002).await;
+    eventually("all have a snapshot", || cluster.members().all(|member| member.stats().snapshot_index > 0))
+        .await;
+
+    cluster.stop_all().await;
+    cluster.start_all().await;
+    ends_as_removed(cluster.member(NEW)).await;
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_never_learned_of_its_addition_ends_when_it_is_removed() {
+    for is_down in [true, false] {
+        let mut cluster = three_and_a_spare().await;
+        let (leader, followers) = add_without_majority(&mut cluster).await;
+        cluster.cut_off(NEW);
+        if is_down {
+            cluster.stop(NEW).await;
+        }
+
+        // With one follower, only the member that has the entry can lead.
+        cluster.start(followers[0]).await.unwrap();
+        register_until_committed(cluster.member(leader), 8_001).await;
+        change_members(cluster.member(leader), &MemberChange::Remove(MemberId(NEW))).await;
+
+        cluster.reconnect();
+        if is_down {
+            cluster.start(NEW).await.unwrap();
+        }
+        ends_as_removed(cluster.member(NEW)).await;
         cluster.stop_all().await;
     }
 }
