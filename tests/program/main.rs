@@ -33,6 +33,7 @@ mod skewed_start;
 mod special_files;
 mod static_nodes;
 mod tls;
+mod waiting_member;
 mod webhook;
 
 mod support;

@@ -3,14 +3,12 @@
 use std::future::Future;
 use std::sync::Arc;
 
-use kenger_types::MemberId;
-use kenger_types::log::THROTTLED;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, AppendError};
 
 use super::incoming_snapshot::Offer;
 use super::parts::Parts;
-use crate::config::{StaticMember, format_members};
+use crate::config::StaticMember;
 use crate::feed::FeedFilter;
 use crate::health::Rehearsal;
 use crate::membership::fill_in_bound_api;
@@ -48,7 +46,7 @@ impl Service for PeerSession {
         let (raft, from) = (parts.replica.raft.clone(), self.from.member);
         let purpose = self.purpose;
         match request {
-            Request::Probe(asked) => answer(async move { Response::Probe(parts.probe(from, &asked)) }),
+            Request::Probe(asked) => answer(async move { Response::Probe(parts.probe(&asked)) }),
             Request::Append(append) => answer(async move { parts.append(append, purpose).await }),
             Request::Vote(vote) => answer(async move { parts.vote(vote).await }),
             Request::PreVote(vote) => answer(async move { parts.pre_vote(vote).await }),
@@ -145,7 +143,7 @@ fn or_refused<T, E: std::fmt::Display>(
 }
 
 impl Parts {
-    fn probe(&self, from: MemberId, asked: &[StaticMember]) -> ProbeAnswer {
+    fn probe(&self, asked: &[StaticMember]) -> ProbeAnswer {
         let metrics = self.replica.raft.metrics();
         let initialized = metrics.borrow_watched().membership_config.membership().nodes().next().is_some();
         let PeerIdentity { cluster, incarnation, .. } = self.replica.local.identity.peer_identity();
@@ -153,16 +151,6 @@ impl Parts {
             return ProbeAnswer { incarnation, cluster, initialized, members: vec![own] };
         }
 
-        let has_list = !self.config.joins && self.config.members.len() > 1;
-        // Later, the membership is in force, and lists may differ.
-        if asked != self.config.members && !initialized && has_list {
-            tracing::warn!(
-                target: THROTTLED,
-                "member {from} was started with another member list, {}, than this one, {}; correct one of them",
-                format_members(asked),
-                format_members(&self.config.members)
-            );
-        }
         ProbeAnswer { incarnation, cluster, initialized, members: self.config.members.clone() }
     }
 

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kenger_types::log::THROTTLED;
 use kenger_types::{ClusterId, MemberId};
 use openraft::async_runtime::WatchReceiver;
 use tokio_util::sync::CancellationToken;
@@ -207,14 +208,13 @@ impl Bootstrap {
                 Ok(answer) if answer.initialized => return Ok(Round::Running),
                 Ok(answer) if self.must_wait_to_join(&answer)? => return Ok(Round::Waiting),
                 Ok(answer) => {
-                    if self.is_first() {
-                        self.check(member.id, &answer)?;
-                    }
                     answers.insert(member.id, answer);
                 }
                 Err(reason) => missing.push(reason),
             }
         }
+        // Only now, because the lists may differ once the cluster runs.
+        self.compare_lists(&answers)?;
         if !older.is_empty() {
             self.obstacles.report(Obstacle::OlderData(older));
             return Ok(Round::Waiting);
@@ -237,16 +237,25 @@ impl Bootstrap {
         }
     }
 
-    fn check(&self, member: MemberId, answer: &ProbeAnswer) -> Result<(), StartError> {
-        let me = self.identity.member();
-        if answer.members != self.members {
-            return Err(StartError::Identity(format!(
-                "member {member} was started with another member list; give all members the same one. Member {me} has \
-                 {}; member {member} has {}",
-                format_members(&self.members),
-                format_members(&answer.members)
-            )));
+    /// Warns if a member has another list.
+    ///
+    /// # Errors
+    /// Instead of the warning, if this member would start the cluster.
+    fn compare_lists(&self, answers: &BTreeMap<MemberId, ProbeAnswer>) -> Result<(), StartError> {
+        let Some((member, answer)) = answers.iter().find(|(_, answer)| answer.members != self.members) else {
+            return Ok(());
+        };
+        let difference = format!(
+            "member {member} was started with another member list; give all members the same one. Member {} has {}; \
+             member {member} has {}",
+            self.identity.member(),
+            format_members(&self.members),
+            format_members(&answer.members)
+        );
+        if self.is_first() {
+            return Err(StartError::Identity(difference));
         }
+        tracing::warn!(target: THROTTLED, "{difference}");
         Ok(())
     }
 
