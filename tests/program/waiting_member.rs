@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::process::Child;
 
 use crate::join::Place;
-use crate::support::{Cluster, TOKEN, eventually};
+use crate::support::{Cluster, TOKEN, eventually, free_address};
 
 const OTHER_LIST: &str = "another member list";
 
@@ -83,4 +83,15 @@ async fn lists_that_differ_at_the_first_start_cause_a_warning() {
     let third = Newcomer::start(&cluster, 3, third, of_third).await;
     second.until_logged(&format!("member 3 was started with {OTHER_LIST}")).await;
     third.until_logged(&format!("member 2 was started with {OTHER_LIST}")).await;
+}
+
+#[tokio::test]
+async fn only_the_command_that_has_the_flag_peer_advises_it() {
+    let cluster = Cluster::start(1).await;
+    let nobody = free_address();
+
+    let (_, _, err) = cluster.ctl(&format!("member add 2 {nobody}")).await;
+    assert!(err.contains("Start member 2 there") && !err.contains("--peer"), "{err}");
+    let (_, _, err) = cluster.ctl(&format!("member replace 2 --peer {nobody}")).await;
+    assert!(err.contains("Start member 2 there") && err.contains("--peer"), "{err}");
 }

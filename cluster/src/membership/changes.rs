@@ -77,7 +77,7 @@ impl Membership {
         let metrics = self.metrics_as_leader()?;
         match change {
             MemberChange::Add { id, peer, learner } => {
-                let node = self.probe(*id, peer).await?;
+                let node = self.probe(*id, peer, "or correct the address, then run this again").await?;
                 self.add(&self.metrics_as_leader()?, *id, node, *learner).await
             }
             MemberChange::Promote(id) => {
@@ -178,7 +178,8 @@ impl Membership {
                 "there is no member {id}; name its address with `--peer` if its replacement was interrupted"
             ))
         })?;
-        let node = self.probe(id, peer).await?;
+        let advice = "then run this again; if it has another address now, with `--peer`";
+        let node = self.probe(id, peer, advice).await?;
 
         // A probe can take seconds. The earlier metrics may be outdated.
         let metrics = &self.metrics_as_leader()?;
@@ -250,7 +251,7 @@ impl Membership {
             if self.metrics_as_leader()?.membership_config.membership().get_node(&id.0) != Some(known) {
                 continue;
             }
-            match self.probe(id, &address).await {
+            match self.probe(id, &address, "or correct its settings").await {
                 Ok(node) if node.incarnation == known.incarnation => self.set_node(id, node).await?,
                 Ok(_) => {}
                 Err(error) => {
@@ -315,13 +316,11 @@ impl Membership {
         }
     }
 
-    /// Asks a new member for the id of its data directory and the address of its API.
-    async fn probe(&self, id: MemberId, peer: &str) -> Result<MemberNode, MembershipError> {
+    /// Asks a new member for the id of its data directory and the address of its API. `advice` ends the error if it does
+    /// not respond.
+    async fn probe(&self, id: MemberId, peer: &str, advice: &str) -> Result<MemberNode, MembershipError> {
         let answer = probe(&self.peers, id, peer, &self.members).await.map_err(|reason| {
-            refused(format!(
-                "{reason}. Start member {id} there with an empty data directory, then run this again; if it has another \
-                 address now, with `--peer`"
-            ))
+            refused(format!("{reason}. Start member {id} there with an empty data directory, {advice}"))
         })?;
         if answer.cluster.is_some() && answer.cluster != self.local.identity.cluster() {
             return Err(refused(format!("the data directory of member {id} belongs to another cluster")));
