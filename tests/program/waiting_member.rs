@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::process::Child;
 
 use crate::join::Place;
-use crate::support::{Cluster, TOKEN, eventually, free_address};
+use crate::support::{Cluster, EXIT_UNAVAILABLE, TOKEN, eventually, free_address};
 
 const OTHER_LIST: &str = "another member list";
 
@@ -83,6 +83,24 @@ async fn lists_that_differ_at_the_first_start_cause_a_warning() {
     let third = Newcomer::start(&cluster, 3, third, of_third).await;
     second.until_logged(&format!("member 3 was started with {OTHER_LIST}")).await;
     third.until_logged(&format!("member 2 was started with {OTHER_LIST}")).await;
+}
+
+#[tokio::test]
+async fn the_status_of_a_waiting_member_blames_no_other_member() {
+    let cluster = Cluster::start(3).await;
+    let others = [2, 3].map(|id| entry_in(&cluster, id));
+    let newcomer = Newcomer::start(&cluster, 4, Place::new(), others).await;
+    newcomer.until_logged("kengerctl member add").await;
+
+    let (code, out, err) = cluster.ctl(&format!("cluster status --endpoints {}", newcomer.place.api)).await;
+    assert_eq!(code, EXIT_UNAVAILABLE);
+    assert!(out.contains("kengerctl member add 4") && err.contains("--endpoints"), "{out}{err}");
+    assert!(out.contains("leader    unknown"), "{out}");
+    assert!(!out.contains("reachable") && !out.contains("does not respond"), "{out}");
+
+    let endpoints = format!("{},{}", newcomer.place.api, cluster.api_address(1));
+    let listed = cluster.json(&format!("member list --endpoints {endpoints}")).await;
+    assert_eq!(listed.as_array().unwrap().len(), 3, "{listed}");
 }
 
 #[tokio::test]

@@ -74,8 +74,8 @@ enum Round {
     Complete(BTreeMap<MemberId, ProbeAnswer>),
     /// Some have not answered, for these reasons.
     Missing(Vec<String>),
-    /// The cluster runs already.
-    Running,
+    /// The cluster runs already. A member that it does not list has had no part in its first start.
+    Running { lists_this_member: bool },
     /// This member waits for others: to be added, or for the start of the cluster.
     Waiting,
 }
@@ -110,10 +110,11 @@ impl Bootstrap {
                         None => return Ok(()),
                     }
                 }
-                Round::Running => {
+                Round::Running { lists_this_member } => {
                     running += 1;
+                    let is_left_out = running > JOIN_ROUNDS || !lists_this_member;
                     // A member that has adopted the cluster id was recognized, and only waits for the first election.
-                    if running > JOIN_ROUNDS && self.identity.cluster().is_none() {
+                    if is_left_out && self.identity.cluster().is_none() {
                         self.obstacles.report(Obstacle::LostDirectory);
                     }
                     pause = WAITING_PROBE_PAUSE;
@@ -205,7 +206,11 @@ impl Bootstrap {
         for (member, result) in others().zip(results) {
             match result {
                 Ok(answer) if self.seed.is_some() && answer.cluster.is_some() => older.push(member.id),
-                Ok(answer) if answer.initialized => return Ok(Round::Running),
+                Ok(answer) if answer.initialized => {
+                    let lists_this_member =
+                        answer.members.iter().any(|listed| listed.id == self.identity.member());
+                    return Ok(Round::Running { lists_this_member });
+                }
                 Ok(answer) if self.must_wait_to_join(&answer)? => return Ok(Round::Waiting),
                 Ok(answer) => {
                     answers.insert(member.id, answer);

@@ -63,11 +63,20 @@ impl Obstacles {
 
     /// Returns what the operator has to do, if this member waits.
     pub(crate) fn instructions(&self) -> Option<String> {
+        self.current().map(|obstacle| self.instructions_for(&obstacle))
+    }
+
+    /// Returns true if the cluster runs without this data directory.
+    pub(crate) fn is_outside(&self) -> bool {
+        matches!(self.current(), Some(Obstacle::LostDirectory | Obstacle::NotAdded))
+    }
+
+    fn current(&self) -> Option<Obstacle> {
         let reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
         let (_, obstacle) = reported.as_ref()?;
         let has_joined = !matches!(obstacle, Obstacle::OlderData(_) | Obstacle::NotAdded)
             && self.identity.cluster().is_some();
-        (!has_joined).then(|| self.instructions_for(obstacle))
+        (!has_joined).then(|| obstacle.clone())
     }
 
     fn instructions_for(&self, obstacle: &Obstacle) -> String {

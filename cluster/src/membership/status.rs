@@ -172,8 +172,12 @@ impl StatusReporter {
     }
 
     async fn survey(&self) -> Survey {
-        let (status, first_start, _) =
+        let (mut status, first_start, _) =
             tokio::join!(self.cluster(), self.first_start(), self.health.fresh_view(self.report_timeout()));
+        if self.obstacles.is_outside() && first_start.as_ref().and_then(FirstStart::problem).is_none() {
+            keep_only_own(&mut status.inner);
+        }
+
         // The reports may have taken longer than the vitals.
         let view = self.health.view();
         let listed = self.listed(&self.leader.observer.metrics());
@@ -385,6 +389,16 @@ struct Listed {
     voter: bool,
     /// Absent until there is a membership.
     node: Option<MemberNode>,
+}
+
+/// A member outside of the cluster knows only its settings or a membership that was lost, and gets no reports with an empty
+/// directory. What it could say about the others would be wrong.
+fn keep_only_own(status: &mut ClusterStatus) {
+    status.leader_id = None;
+    status.members.retain(|member| member.id == status.member_id);
+    for own in &mut status.members {
+        own.voter = false;
+    }
 }
 
 fn member_status(

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kenger_cluster::{Member, MemberChange, StoreKind};
+use kenger_cluster::{Diagnosis, Member, MemberChange, StoreKind};
 use kenger_types::MemberId;
+use kenger_types::reason::code;
 use tokio::time::timeout;
 
 use crate::harness::{
@@ -178,4 +179,18 @@ async fn a_member_that_never_learned_of_its_addition_ends_when_it_is_removed() {
         ends_as_removed(cluster.member(NEW)).await;
         cluster.stop_all().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_member_does_not_report_the_lost_membership() {
+    let mut cluster = three_and_a_spare().await;
+    lose_addition(&mut cluster).await;
+    waits_to_be_added(cluster.member(NEW)).await;
+
+    let Diagnosis { status, problems, .. } = cluster.member(NEW).diagnose_by_commit().await;
+    let members = Vec::from_iter(status.members.iter().map(|member| (member.id.0, member.voter)));
+    assert_eq!(members, [(NEW, false)]);
+    let codes = Vec::from_iter(problems.iter().map(|problem| problem.reason.code()));
+    assert_eq!(codes, [code::not_joined, code::member_waits]);
+    cluster.stop_all().await;
 }

@@ -44,6 +44,15 @@ pub(super) async fn run(
     }
 }
 
+/// Returns the members. If the first one that responds is not in the cluster, asks the others.
+pub(super) async fn members(client: &Client) -> Result<Vec<MemberStatus>, Error> {
+    let status = client.cluster_status().await?.data;
+    if is_outside(&status) {
+        return Ok(best_status(client).await?.data.inner.members);
+    }
+    Ok(status.members)
+}
+
 async fn best_status(client: &Client) -> Result<Answer<Status>, Error> {
     let deadline = Instant::now() + client.timeout();
     let unavailable = match ask_all(client).await {
@@ -137,6 +146,14 @@ fn problems_text(list: &ProblemList) -> String {
 
 fn text(status: &Status, wide: bool) -> String {
     let cluster = status.cluster_id.map_or_else(|| "none yet".to_owned(), |id| id.to_string());
+    if is_outside(status) {
+        let asked = status.member_id;
+        let text = format!(
+            "cluster   {cluster}\nleader    unknown, because member {asked} is not in the cluster\n\n"
+        );
+        return text + &table(status, wide);
+    }
+
     let leader = match status.leader_id {
         None => "none".to_owned(),
         Some(id) if status.is_silent(id) => format!("member {id}, which does not respond"),
@@ -162,6 +179,10 @@ fn text(status: &Status, wide: bool) -> String {
         status.members.len(),
         tolerance(status)
     );
+    text + &table(status, wide)
+}
+
+fn table(status: &Status, wide: bool) -> String {
     let mut titles = vec![">ID", "ROLE", "API", ">REVISION", ">LAG", ">UPTIME", "VERSION"];
     if wide {
         titles.extend(["PEER", "VOTER", ">TERM", ">LAST LOG", ">APPLIED", ">DISK", ">FREE", ">SYNC"]);
@@ -170,7 +191,12 @@ fn text(status: &Status, wide: bool) -> String {
     for member in &status.members {
         table.row(row(member, status.member_id));
     }
-    text + &table.render()
+    table.render()
+}
+
+/// Returns true if the asked member waits to be added or replaced, and so knows nothing about the others.
+fn is_outside(status: &ClusterStatus) -> bool {
+    matches!(&status.members[..], [own] if !own.voter && own.problem.is_some())
 }
 
 /// Ranks the reports of an outage. A member with a shorter log may not know that the membership has changed.
@@ -178,7 +204,8 @@ fn knowledge(status: &Status) -> impl Ord + use<> {
     let own = status.members.iter().find(|member| member.id == status.member_id);
     // A restored member has no log yet, but knows why the others must give up theirs.
     let has_instructions = own.is_some_and(|own| own.problem.is_some());
-    (status.cluster_id.is_some(), has_instructions, own.and_then(|own| own.last_log_index), reachable(status))
+    let is_in_cluster = status.cluster_id.is_some() && !is_outside(status);
+    (is_in_cluster, has_instructions, own.and_then(|own| own.last_log_index), reachable(status))
 }
 
 fn reachable(status: &Status) -> usize {

@@ -6,6 +6,7 @@ use kenger_sdk::{Answer, Client, Error};
 use kenger_types::MemberId;
 use kenger_types::cluster::{MemberAdd, MemberProgress, MemberReplace, MemberRole, MemberStatus, MemberStep};
 
+use super::cluster::members;
 use crate::args::MemberCommand;
 use crate::confirm::confirm;
 use crate::error::CommandError;
@@ -21,7 +22,7 @@ const FAILURES_MAX: u32 = 10;
 pub(super) async fn run(client: &Client, command: MemberCommand, output: Output) -> Result<(), CommandError> {
     match command {
         MemberCommand::List => {
-            let members = client.cluster_status().await?.data.members;
+            let members = members(client).await?;
             output.answer(&members, || table(&members))
         }
         MemberCommand::Add { id, peer, learner } => {
@@ -39,7 +40,7 @@ pub(super) async fn run(client: &Client, command: MemberCommand, output: Output)
         }
         MemberCommand::Replace { id, peer } => {
             // After the first step, the cluster has forgotten where the member is.
-            let members = client.cluster_status().await?.data.members;
+            let members = members(client).await?;
             let known = members.into_iter().find(|member| member.id == id).map(|member| member.peer);
             let member = MemberReplace { id, peer: peer.or(known) };
             until_done(output, "has all data and votes", async || client.member_replace(&member).await).await
@@ -49,7 +50,7 @@ pub(super) async fn run(client: &Client, command: MemberCommand, output: Output)
 
 /// Checks that the member exists, and asks before one is removed that runs.
 async fn check_removal(client: &Client, id: MemberId, yes: bool) -> Result<(), CommandError> {
-    let members = client.cluster_status().await?.data.members;
+    let members = members(client).await?;
     let Some(member) = members.iter().find(|member| member.id == id) else {
         let ids: Vec<_> = members.iter().map(|member| member.id.to_string()).collect();
         let message = format!("there is no member {id}; the members are {}", ids.join(", "));
