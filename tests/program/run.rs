@@ -1,5 +1,6 @@
 //! Tests `kenger run` with programs that know nothing of Kenger.
 
+mod late_route;
 mod process_tree;
 mod readiness;
 mod releases;

@@ -9,6 +9,8 @@ use tokio::time::Instant;
 
 /// How long a namespace's check is cached. An operator may correct it while the probe fails.
 const CACHE_TIME: Duration = Duration::from_secs(5);
+/// The wait until an unavailable registry is asked again.
+const OUTAGE_RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(crate) struct HealthCheck {
@@ -35,11 +37,13 @@ pub(crate) struct HealthCheckSource {
     namespace: NamespaceName,
     cached: Option<(HealthCheck, Instant)>,
     is_guess: bool,
+    /// Why no member responded to the last request for the policy.
+    outage: Option<String>,
 }
 
 impl HealthCheckSource {
     pub(crate) fn new(path: Option<HealthPath>, client: Client, namespace: NamespaceName) -> Self {
-        Self { path, client, namespace, cached: None, is_guess: true }
+        Self { path, client, namespace, cached: None, is_guess: true, outage: None }
     }
 
     /// # Errors
@@ -70,6 +74,18 @@ impl HealthCheckSource {
         self.is_guess
     }
 
+    /// Returns the error if the last check was determined while the registry was unavailable.
+    pub(super) fn outage(&self) -> Option<&str> {
+        self.outage.as_deref()
+    }
+
+    pub(super) async fn until_outage_ends(&mut self) {
+        while self.outage.is_some() {
+            tokio::time::sleep(OUTAGE_RETRY).await;
+            self.policy().await;
+        }
+    }
+
     /// Returns the best guess at the check while the registry is unavailable.
     pub(super) fn last_known(&self) -> HealthCheck {
         let default =
@@ -78,8 +94,14 @@ impl HealthCheckSource {
     }
 
     /// Returns `None` if the policy cannot be read, also from a release without policies.
-    async fn policy(&self) -> Option<HealthPolicy> {
-        match self.client.raw_resource::<Policy>(self.namespace.as_str()).await.ok()? {
+    async fn policy(&mut self) -> Option<HealthPolicy> {
+        let read = self.client.raw_resource::<Policy>(self.namespace.as_str()).await;
+        self.outage = match &read {
+            Err(error @ Error::Unavailable { .. }) => Some(error.to_string()),
+            _ => None,
+        };
+
+        match read.ok()? {
             Some(resource) => Some(resource.spec.decode_known::<Policy>().ok()?.health),
             None => Some(HealthPolicy::default()),
         }

@@ -1,7 +1,7 @@
 //! The registration of the program, or of a sidecar's server.
 
 use std::convert::Infallible;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::slice;
 use std::time::Duration;
 
@@ -14,19 +14,17 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::health_check::{HealthCheck, HealthCheckSource};
+use super::hosts::{ADDRESS_RETRY, Hosts};
 use super::listeners::{self, OtherListeners};
 use super::probe::{self, Probe};
 use super::readiness::Readiness;
 use super::tree::Tree;
-use crate::machine::address::{self, read_host};
 use crate::process::notify;
 use crate::run::config::{PortChoice, RunConfig};
 
 /// Time limit of the deregistration. `docker stop` kills the program ten seconds after the signal: this and the five seconds
 /// for the requests in flight leave it three.
 const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The wait until the address of this machine is determined again, or read again from its file.
-const ADDRESS_RETRY: Duration = Duration::from_secs(1);
 /// A node that moves keeps its previous address this long, so that gateways have checked the new one.
 const MOVE_OVERLAP: Duration = Duration::from_secs(2);
 /// Interval between looks at the sockets of the program.
@@ -35,6 +33,7 @@ const CONNECTIONS_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Service<'a> {
     client: Client,
     config: &'a RunConfig,
+    hosts: Hosts<'a>,
     port: Port,
     others: OtherListeners,
     tree: Tree,
@@ -53,6 +52,7 @@ impl<'a> Service<'a> {
         Self {
             client,
             config,
+            hosts: Hosts::new(config),
             port,
             others,
             readiness,
@@ -127,19 +127,7 @@ impl<'a> Service<'a> {
             self.client.clone(),
             self.config.namespace.clone(),
         );
-        let mut probe = loop {
-            let hosts = self.hosts(&check).await;
-            tokio::select! {
-                probe = self.until_serving(&hosts, &mut check) => break probe,
-                _ = self.until_host_changes(&hosts) => {}
-            }
-        };
-        if self.config.host.is_none() && self.config.host_file.is_none() {
-            tracing::info!(
-                "gateways reach this program at {}, unless --host sets another address",
-                probe.host
-            );
-        }
+        let mut probe = self.first_probe(&mut check).await;
 
         let options = KeepOptions {
             interval: Some(self.config.heartbeat_interval),
@@ -161,11 +149,16 @@ impl<'a> Service<'a> {
             let moved_to = tokio::select! {
                 never = self.kill_when_hung(&probe, &passed_check) => match never {},
                 () = self.until_down(&probe, check.clone()) => None,
+                () = self.hosts.until_outdated(&probe.host, status.clone()) => None,
                 moved_to = self.until_moved(&probe.host, &mut check) => Some(moved_to),
                 never = self.complete_registration(status, &address, moved_from) => match never {},
             };
             if let Some(moved_to) = moved_to {
                 probe = moved_to;
+                continue;
+            }
+            if self.hosts.is_provisional() {
+                probe = self.start_over(&probe, &mut check).await;
                 continue;
             }
 
@@ -187,6 +180,51 @@ impl<'a> Service<'a> {
                 probe = self.until_moved(&probe.host, &mut moved_check), if self.config.is_sidecar => probe,
             };
         }
+    }
+
+    /// Waits until the program serves at the host that the node is to register with. A provisional host counts only once the
+    /// registry has responded, which shows that the route to it is there.
+    async fn first_probe(&self, check: &mut HealthCheckSource) -> Probe {
+        loop {
+            let hosts = self.known_hosts(check).await;
+            let probe = tokio::select! {
+                probe = self.until_serving(&hosts, check) => probe,
+                _ = self.hosts.until_new(&hosts) => continue,
+            };
+            if !self.hosts.is_provisional() {
+                return probe;
+            }
+
+            if let Some(outage) = check.outage() {
+                tracing::warn!("waiting to register: {outage}");
+                self.readiness.healthy_but_unregistered(outage);
+                let passed_check = check.last_known();
+                tokio::select! {
+                    never = self.kill_when_hung(&probe, &passed_check) => match never {},
+                    () = check.until_outage_ends() => {}
+                    _ = self.hosts.until_new(&hosts) => {}
+                }
+            } else if !self.hosts.is_outdated(&probe.host).await {
+                tracing::info!(
+                    "gateways reach this program at {}, unless --host sets another address",
+                    probe.host
+                );
+                return probe;
+            }
+        }
+    }
+
+    /// Gives up a registration with a provisional host, and chooses the host again.
+    async fn start_over(&mut self, offered: &Probe, check: &mut HealthCheckSource) -> Probe {
+        self.registration = None;
+        self.registered = None;
+        let probe = self.first_probe(check).await;
+
+        // An attempt may have succeeded without a response. If this fails too, the node expires.
+        if probe.host != offered.host {
+            let _ = tokio::time::timeout(DEREGISTER_TIMEOUT, self.remove_node(offered)).await;
+        }
+        probe
     }
 
     /// Returns whether one of the program's processes listens on the port.
@@ -275,40 +313,23 @@ impl<'a> Service<'a> {
 
     /// Waits until the host file names another host, and the program serves there.
     async fn until_moved(&self, current: &Host, check: &mut HealthCheckSource) -> Probe {
+        if self.config.host_file.is_none() {
+            return std::future::pending().await;
+        }
         loop {
-            let host = self.until_host_changes(slice::from_ref(current)).await;
+            let host = self.hosts.until_new(slice::from_ref(current)).await;
             tokio::select! {
                 probe = self.until_serving(slice::from_ref(&host), check) => return probe,
-                _ = self.until_host_changes(slice::from_ref(&host)) => {}
-            }
-        }
-    }
-
-    /// Waits until the host file names none of these hosts. Invalid content changes nothing.
-    async fn until_host_changes(&self, known: &[Host]) -> Host {
-        let Some(path) = &self.config.host_file else { return std::future::pending().await };
-        loop {
-            tokio::time::sleep(ADDRESS_RETRY).await;
-            if let Some(host) = read_host(path).ok().filter(|host| !known.contains(host)) {
-                return host;
+                _ = self.hosts.until_new(slice::from_ref(&host)) => {}
             }
         }
     }
 
     /// Returns the hosts that the node could register with, as soon as they are known.
-    async fn hosts(&self, check: &HealthCheckSource) -> Vec<Host> {
-        if let Some(host) = &self.config.host {
-            return vec![host.clone()];
-        }
+    async fn known_hosts(&self, check: &HealthCheckSource) -> Vec<Host> {
         let mut is_reported = false;
         loop {
-            let parse = |ip: &IpAddr| ip.to_string().parse::<Host>().map_err(|error| error.to_string());
-            let found = match &self.config.host_file {
-                Some(path) => read_host(path).map(|host| vec![host]),
-                None => (address::towards(&self.config.registry).await)
-                    .and_then(|addresses| addresses.iter().map(parse).collect()),
-            };
-            let problem = match found {
+            let problem = match self.hosts.find().await {
                 Ok(hosts) => return hosts,
                 Err(error) => format!("the address of this machine is unknown: {error}"),
             };
@@ -318,7 +339,7 @@ impl<'a> Service<'a> {
             }
 
             if self.readiness.is_awaited()
-                && let Ok(loopback) = parse(&Ipv4Addr::LOCALHOST.into())
+                && let Ok(loopback) = Ipv4Addr::LOCALHOST.to_string().parse()
                 && probe::find_serving(
                     &Probe::candidates(&[loopback], self.port).await,
                     &check.last_known(),
