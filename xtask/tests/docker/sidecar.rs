@@ -8,14 +8,15 @@ use serde_json::Value;
 use crate::compose::{MAIN_FILE, MEMBERS, Project};
 use crate::image;
 
-async fn nodes(project: &Project) -> Vec<Value> {
+/// Returns `None` if the member responds with an error, as it does during an election.
+async fn nodes(project: &Project) -> Option<Vec<Value>> {
     let url = format!("{}/api/upstream/node/list?ns=demo", project.member_url(MEMBERS[0]));
     let response = project.client().get(url).bearer_auth("change-me").send().await.unwrap();
-    response.json::<Value>().await.unwrap()["data"].as_array().cloned().unwrap_or_default()
+    response.json::<Value>().await.unwrap()["data"].as_array().cloned()
 }
 
 async fn wait_until_node_is(project: &Project, status: &str) {
-    let has_status = async || nodes(project).await.iter().any(|node| node["status"] == status);
+    let has_status = async || nodes(project).await.iter().flatten().any(|node| node["status"] == status);
     Poller::new(Duration::from_secs(90)).every_ms(200).until(status, has_status).await;
 }
 
@@ -48,5 +49,5 @@ async fn a_node_is_online_only_while_its_container_serves() {
     wait_until_node_is(&project, "online").await;
 
     project.compose(&["stop", "web", "sidecar"]);
-    assert_eq!(nodes(&project).await, Vec::<Value>::new());
+    assert_eq!(nodes(&project).await, Some(Vec::new()));
 }
