@@ -78,6 +78,16 @@ fn snapshot_index(cluster: &Cluster, id: MemberId) -> u64 {
     names.filter_map(|name| name.strip_prefix("snap-")?.split('-').nth(1)?.parse().ok()).max().unwrap_or(0)
 }
 
+/// If this member leads, stops it until another one does, so that it cannot be elected again.
+async fn replace_leader(cluster: &mut Cluster, id: MemberId) {
+    if cluster.wait_for_leader().await == id {
+        cluster.stop(id).await;
+        cluster.wait_for_leader().await;
+        cluster.start_member(id);
+        cluster.wait_until_all_ready().await;
+    }
+}
+
 #[tokio::test]
 async fn a_cluster_of_release_0_1_is_upgraded_member_by_member() {
     let Some(old) = old_kenger() else {
@@ -97,16 +107,14 @@ async fn a_cluster_of_release_0_1_is_upgraded_member_by_member() {
     check_all_members(&cluster, &mut nodes, "old").await;
 
     cluster.restart_with(1, &new).await;
-    if cluster.wait_for_leader().await == 1 {
-        cluster.restart_with(1, &new).await;
-    }
+    replace_leader(&mut cluster, 1).await;
     check_all_members(&cluster, &mut nodes, "old-leader").await;
+    assert_ne!(cluster.wait_for_leader().await, 1, "the new member has led the check");
 
     cluster.restart_with(2, &new).await;
-    if cluster.wait_for_leader().await == 3 {
-        cluster.restart_with(3, &old).await;
-    }
+    replace_leader(&mut cluster, 3).await;
     check_all_members(&cluster, &mut nodes, "new-leader").await;
+    assert_ne!(cluster.wait_for_leader().await, 3, "the old member has led the check");
 
     // The old member misses so many entries that it gets a snapshot from a new one.
     let known = cluster.api(3).status().await.unwrap().members[2].last_log_index.unwrap();
