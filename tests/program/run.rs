@@ -1,6 +1,7 @@
 //! Tests `kenger run` with programs that know nothing of Kenger.
 
 mod late_route;
+mod npm;
 mod process_tree;
 mod readiness;
 mod releases;

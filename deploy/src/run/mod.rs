@@ -1,9 +1,8 @@
 //! `kenger run`: runs any program as a node. The program needs no code for the registry.
 //!
 //! [`service`] keeps the node registered while the program serves, which [`probe`], [`recheck`], [`listeners`] and [`traffic`] find out, at
-//! one of its [`hosts`], a [`port`] and a [`health_check`].
-//! [`program`] starts the program and forwards [`signals`] to it, and [`shutdown`]
-//! stops the rest of its process [`tree`]. [`standing`] notices when its version has lost. [`readiness`] informs systemd.
+//! one of its [`hosts`], a [`port`] and a [`health_check`]. [`program`] starts the program and forwards [`signals`] to it, and [`shutdown`]
+//! stops its process [`tree`], also behind [`npm`]. [`standing`] notices when its version has lost. [`readiness`] informs systemd.
 //! [`short_runs`] finds the crashes that an exit code hides.
 //! A sidecar runs only the [`service`], for a server that something else starts and stops. A worker has no service.
 
@@ -11,6 +10,7 @@ pub mod config;
 pub(crate) mod health_check;
 mod hosts;
 mod listeners;
+mod npm;
 pub(crate) mod port;
 pub(crate) mod probe;
 mod program;

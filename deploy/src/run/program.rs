@@ -19,7 +19,7 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpgid, getpgrp, tcgetpgrp, tcsetpgrp};
 
 use super::port::ProgramPort;
-use super::shutdown::Shutdown;
+use super::shutdown::{Shutdown, signal_program};
 use super::tree::Tree;
 use crate::process::{child, exit, notify};
 use crate::run::config::RunConfig;
@@ -112,9 +112,8 @@ impl Program {
         let program = self.running_pid();
         match &mut self.shutdown {
             Some(shutdown) => shutdown.repeat(&tree, program, signal),
-            None => self.shutdown = Some(Shutdown::begin(&tree, signal, self.stop_timeout)),
+            None => self.shutdown = Some(Shutdown::begin(&tree, program, signal, self.stop_timeout)),
         }
-        self.signal(signal);
     }
 
     /// Returns the program's exit code once the whole tree has exited.
@@ -128,13 +127,9 @@ impl Program {
         self.exit_code
     }
 
-    /// Sends a signal to the program. SIGINT goes to its whole process group, as a terminal sends it: programs such as `sh`
-    /// rely on that.
     pub(super) fn signal(&self, signal: Signal) {
-        let Some(pid) = self.running_pid() else { return };
-        let sent = if signal == Signal::SIGINT { killpg(pid, signal) } else { kill(pid, signal) };
-        if let Err(error) = sent {
-            tracing::warn!(%error, "cannot send {signal} to the program");
+        if let Some(pid) = self.running_pid() {
+            signal_program(pid, signal);
         }
     }
 

@@ -1,18 +1,21 @@
-//! Delivers SIGTERM to the processes that the program does not stop itself.
+//! Delivers the stop signal to the program, and SIGTERM to the processes that it does not stop itself.
 //!
-//! Signalling the whole tree would reach the children of gunicorn, npm or tini twice, because those forward the signal, and
+//! Signalling the whole tree would reach the children of gunicorn or tini twice, because those forward the signal, and
 //! many servers abort their graceful shutdown at the second one. Signalling only the program is not enough either: `sh -c`
 //! exits without forwarding. So the program is signalled first, and any other process only when its parent has failed to
 //! stop it. The kernel does not tell whether a process has received a signal; a closed port is the evidence.
+//!
+//! Behind [`npm`], the order is reversed: the server is signalled first, and its wrappers once it has exited.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use tokio::time::Instant;
 
-use super::tree::{Descendant, ProcessId};
+use super::npm;
+use super::tree::{Descendant, ProcessId, ancestors};
 
 /// Interval between calls of [`Shutdown::advance`]. No event reports that a process was orphaned.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -26,11 +29,22 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Shutdown {
     processes: HashMap<ProcessId, Progress>,
     kill_at: Option<Instant>,
+    deferred: Option<Deferred>,
+}
+
+/// The signal of the wrappers, while servers behind npm shut down.
+struct Deferred {
+    signal: Signal,
+    servers: HashSet<ProcessId>,
+    servers_exited_at: Option<Instant>,
 }
 
 struct Progress {
     /// Whether the process or a descendant has listened on the port since the shutdown began.
     is_server: bool,
+    /// Whether a server below it was signalled directly. The closed port then says nothing about this process, and it might
+    /// forward a second signal to that server.
+    is_bypassed: bool,
     delay: Duration,
     abandoned_at: Option<Instant>,
     is_signalled: bool,
@@ -38,13 +52,18 @@ struct Progress {
 
 impl Progress {
     fn new(process: &Descendant, delay: Duration) -> Self {
-        Self { is_server: process.serves, delay, abandoned_at: None, is_signalled: false }
+        Self { is_server: process.serves, is_bypassed: false, delay, abandoned_at: None, is_signalled: false }
     }
 }
 
 impl Shutdown {
-    /// `tree` is the state just before the program receives `signal`. A `timeout` replaces [`KILL_TIMEOUT`], and begins now.
-    pub(super) fn begin(tree: &[Descendant], signal: Signal, timeout: Option<Duration>) -> Self {
+    /// Sends the first signal. A `timeout` replaces [`KILL_TIMEOUT`], and begins now.
+    pub(super) fn begin(
+        tree: &[Descendant],
+        program: Option<Pid>,
+        signal: Signal,
+        timeout: Option<Duration>,
+    ) -> Self {
         let progress = |process: &Descendant| {
             // SIGINT goes to the whole process group.
             let may_receive =
@@ -52,9 +71,99 @@ impl Shutdown {
             let delay = if may_receive { FORWARD_DELAY } else { SETTLE_DELAY };
             (process.id, Progress::new(process, delay))
         };
-        Self {
+        let mut shutdown = Self {
             processes: tree.iter().map(progress).collect(),
             kill_at: timeout.map(|timeout| Instant::now() + timeout),
+            deferred: None,
+        };
+
+        let servers = npm::servers(tree);
+        if servers.is_empty() {
+            shutdown.stop_program(tree, program, signal);
+        } else {
+            shutdown.stop_behind_npm(tree, &servers, program, signal);
+        }
+        shutdown
+    }
+
+    fn stop_program(&mut self, tree: &[Descendant], program: Option<Pid>, signal: Signal) {
+        let Some(pid) = program else { return };
+        match tree.iter().find(|process| process.id.pid == pid && process.is_npm()) {
+            Some(npm) if signal != Signal::SIGINT => self.send_once(tree, npm, signal),
+            _ => signal_program(pid, signal),
+        }
+    }
+
+    fn stop_behind_npm(
+        &mut self,
+        tree: &[Descendant],
+        servers: &[&Descendant],
+        program: Option<Pid>,
+        signal: Signal,
+    ) {
+        let wrappers: Vec<_> = servers.iter().flat_map(|server| ancestors(tree, server)).collect();
+        let deferred = Deferred {
+            signal,
+            servers: servers.iter().map(|server| server.id).collect(),
+            servers_exited_at: None,
+        };
+
+        for wrapper in &wrappers {
+            self.progress(wrapper).is_bypassed = true;
+        }
+
+        // A program without a handler forwards nothing. If it is a shell, it must not go on to its next command.
+        let is_plain_program = |wrapper: &&Descendant| {
+            Some(wrapper.id.pid) == program && !wrapper.catches(signal) && !wrapper.is_npm()
+        };
+        if signal == Signal::SIGTERM && wrappers.iter().any(is_plain_program) {
+            self.stop_program(tree, program, signal);
+        }
+        // A server below a shell has the same time as without npm, where that shell exits at the signal.
+        if wrappers.iter().any(|wrapper| wrapper.is_shell()) {
+            self.kill_at.get_or_insert_with(|| Instant::now() + KILL_TIMEOUT);
+        }
+
+        for server in servers {
+            // A background job ignores SIGINT.
+            self.send_once(tree, server, if server.ignores(signal) { Signal::SIGTERM } else { signal });
+        }
+        if signal == Signal::SIGINT {
+            // As without npm, it also reaches the rest of the process group.
+            let is_below_server = |process: &&Descendant| {
+                ancestors(tree, process).any(|ancestor| deferred.servers.contains(&ancestor.id))
+            };
+            let group = tree.iter().filter(|process| Some(process.group()) == program);
+            group.filter(is_below_server).for_each(|process| send(process, signal));
+        }
+        self.deferred = Some(deferred);
+    }
+
+    /// Signals the program if it outlives the servers behind npm. Usually it exits on its own, with their exit code.
+    fn send_deferred(&mut self, tree: &[Descendant], program: Option<Pid>) {
+        let is_due = |deferred: &mut Deferred| {
+            tree.iter().all(|process| !deferred.servers.contains(&process.id))
+                && deferred.servers_exited_at.get_or_insert_with(Instant::now).elapsed() >= SETTLE_DELAY
+        };
+        if let Some(deferred) = self.deferred.take_if(is_due) {
+            self.stop_program(tree, program, deferred.signal);
+        }
+    }
+
+    fn is_deferred(&mut self, process: &Descendant) -> bool {
+        self.deferred.is_some() && self.progress(process).is_bypassed
+    }
+
+    fn progress(&mut self, process: &Descendant) -> &mut Progress {
+        self.processes.entry(process.id).or_insert_with(|| Progress::new(process, FORWARD_DELAY))
+    }
+
+    /// Signals a process, or the script that npm runs, unless that was signalled before.
+    fn send_once(&mut self, tree: &[Descendant], process: &Descendant, signal: Signal) {
+        for recipient in npm::recipients(tree, process) {
+            if !std::mem::replace(&mut self.progress(recipient).is_signalled, true) {
+                send(recipient, signal);
+            }
         }
     }
 
@@ -68,56 +177,78 @@ impl Shutdown {
             return true;
         }
 
+        self.send_deferred(tree, program);
+
         let mut is_serving = program.is_some();
         for process in tree {
-            let progress =
-                self.processes.entry(process.id).or_insert_with(|| Progress::new(process, FORWARD_DELAY));
+            let progress = self.progress(process);
             progress.is_server |= process.serves;
             is_serving |= progress.is_server;
         }
 
         for process in tree.iter().filter(|process| Some(process.id.pid) != program) {
-            let Some(progress) = self.processes.get_mut(&process.id) else { continue };
+            if self.is_deferred(process) {
+                continue;
+            }
+
+            let progress = self.progress(process);
+            let serves = process.serves || progress.is_bypassed;
             // A server that has closed its port is shutting down. It may need the other processes, such as a log pipe or a
             // database proxy, until it exits.
-            let must_stop = if progress.is_server { process.serves } else { !is_serving };
-            if progress.is_signalled || !must_stop || !is_abandoned(process, tree) {
+            let must_stop = if progress.is_server { serves } else { !is_serving };
+            if progress.is_signalled || !must_stop || !is_abandoned(process, tree, serves) {
                 continue;
             }
             if progress.abandoned_at.get_or_insert_with(Instant::now).elapsed() >= progress.delay {
-                progress.is_signalled = true;
-                send(process, Signal::SIGTERM);
+                self.send_once(tree, process, Signal::SIGTERM);
             }
         }
         program.is_none() && tree.is_empty()
     }
 
-    /// Forwards a repeated stop signal to the processes that the program cannot forward it to.
+    /// Forwards a repeated stop signal to the program, and to the processes that it cannot forward it to.
     pub(super) fn repeat(&mut self, tree: &[Descendant], program: Option<Pid>, signal: Signal) {
-        for process in tree.iter().filter(|process| Some(process.id.pid) != program) {
-            let Some(progress) = self.processes.get_mut(&process.id) else { continue };
-            if progress.is_signalled || process.parent.is_none() {
-                progress.is_signalled = true;
+        for process in tree {
+            if self.progress(process).is_signalled {
                 send(process, signal);
             }
+        }
+
+        for orphan in
+            tree.iter().filter(|process| process.parent.is_none() && Some(process.id.pid) != program)
+        {
+            if !self.is_deferred(orphan) {
+                self.send_once(tree, orphan, signal);
+            }
+        }
+        if self.deferred.is_none() {
+            self.stop_program(tree, program, signal);
         }
     }
 }
 
+/// SIGINT goes to the program's whole process group, as a terminal sends it: programs such as `sh` rely on that.
+pub(super) fn signal_program(pid: Pid, signal: Signal) {
+    let sent = if signal == Signal::SIGINT { killpg(pid, signal) } else { kill(pid, signal) };
+    if let Err(error) = sent {
+        tracing::warn!(%error, "cannot send {signal} to the program");
+    }
+}
+
 /// Returns whether the process has no parent that would stop it.
-fn is_abandoned(process: &Descendant, tree: &[Descendant]) -> bool {
+fn is_abandoned(process: &Descendant, tree: &[Descendant], serves: bool) -> bool {
     let Some(parent) = process.parent.map(|parent| &tree[parent]) else { return true };
     // A shell defers its trap until the foreground command has exited. Background jobs start with SIGINT ignored
     // (POSIX.1-2017, Shell Command Language, 2.11).
     let defers_trap =
         || parent.catches(Signal::SIGTERM) && !process.ignores(Signal::SIGINT) && parent.is_shell();
-    process.serves && (parent.ignores(Signal::SIGTERM) || defers_trap())
+    serves && (parent.ignores(Signal::SIGTERM) || defers_trap())
 }
 
 fn send(process: &Descendant, signal: Signal) {
     let pid = process.id.pid;
     match kill(pid, signal) {
-        Ok(()) => tracing::info!(%pid, name = process.name(), "sent {signal} to a remaining process"),
+        Ok(()) => tracing::info!(%pid, name = process.name(), "sent {signal} to a process of the program"),
         Err(error) => tracing::warn!(%pid, name = process.name(), %error, "cannot send {signal}"),
     }
 }

@@ -39,6 +39,10 @@ impl Descendant {
         &self.stat.comm
     }
 
+    pub(super) fn group(&self) -> Pid {
+        Pid::from_raw(self.stat.pgrp)
+    }
+
     pub(super) fn catches(&self, signal: Signal) -> bool {
         has_signal(self.stat.sigcatch, signal)
     }
@@ -52,7 +56,7 @@ impl Descendant {
         self.catches(Signal::SIGTERM) && !self.is_npm() && !self.is_shell()
     }
 
-    /// npm catches signals that it does not forward. Its process title is `npm COMMAND`.
+    /// npm catches signals that it may not forward. Its process title is `npm COMMAND`.
     pub(super) fn is_npm(&self) -> bool {
         self.name().split(' ').next() == Some("npm")
     }
@@ -100,12 +104,11 @@ impl Tree {
         let listeners = self.port.map(listeners::on_port);
         for index in (0..tree.len()).rev() {
             let process = &tree[index];
-            let mut ancestors = successors(process.parent, |parent| tree[*parent].parent);
             tree[index].serves = process.serves
                 || match &listeners {
                     Some(listeners) => !listeners::sockets_of(process.id.pid).is_disjoint(listeners),
                     // The children of a worker are its jobs.
-                    None => process.is_worker() && !ancestors.any(|ancestor| tree[ancestor].is_worker()),
+                    None => process.is_worker() && !ancestors(&tree, process).any(Descendant::is_worker),
                 };
             if let Some(parent) = tree[index].parent {
                 tree[parent].serves |= tree[index].serves;
@@ -113,6 +116,14 @@ impl Tree {
         }
         tree
     }
+}
+
+/// Returns the parent first.
+pub(super) fn ancestors<'a>(
+    tree: &'a [Descendant],
+    process: &Descendant,
+) -> impl Iterator<Item = &'a Descendant> {
+    successors(process.parent, |parent| tree[*parent].parent).map(|index| &tree[index])
 }
 
 fn processes() -> Vec<Stat> {

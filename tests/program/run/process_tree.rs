@@ -13,7 +13,7 @@ use crate::support::{kenger, skip};
 const GRACEFUL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/program/run/graceful.py");
 
 /// Returns `kenger run` without a registry. In shell scripts, `$SERVER` starts `graceful.py`.
-fn run(service: &Service, program: &[&str]) -> Command {
+pub(super) fn run(service: &Service, program: &[&str]) -> Command {
     let port = service.port.to_string();
     std::fs::copy(GRACEFUL, service.directory.path().join("graceful.py")).unwrap();
 
@@ -23,7 +23,7 @@ fn run(service: &Service, program: &[&str]) -> Command {
     command
 }
 
-fn assert_graceful_stop(command: Command, sent: Signal, received: Signal) {
+pub(super) fn assert_graceful_stop(command: Command, sent: Signal, received: Signal) {
     let mut running = Running::start(command);
     running.line("server listens");
     // A reload reaches the server, and the wrapper survives it.
@@ -82,21 +82,6 @@ fn sigint_also_stops_background_jobs_which_ignore_it() {
     for_each(&["$SERVER 4; true", "$SERVER 0 & wait"], |script| {
         let received = if script.contains('&') { Signal::SIGTERM } else { Signal::SIGINT };
         assert_graceful_stop(run(&Service::new(), &["sh", "-c", script]), Signal::SIGINT, received);
-    });
-}
-
-#[test]
-fn a_server_started_by_npm_receives_sigterm_once() {
-    if Command::new("npm").arg("--version").output().is_err() {
-        return skip("a_server_started_by_npm_receives_sigterm_once", "no npm");
-    }
-    // npm forwards the signal to its child, which is a shell or the server.
-    for_each(&["$SERVER && true", "exec $SERVER"], |script| {
-        let service = Service::new();
-        let package = serde_json::json!({ "scripts": { "start": script } });
-        std::fs::write(service.directory.path().join("package.json"), package.to_string()).unwrap();
-        let npm = ["npm", "start", "--offline", "--no-update-notifier", "--cache=cache"];
-        assert_graceful_stop(run(&service, &npm), Signal::SIGTERM, Signal::SIGTERM);
     });
 }
 

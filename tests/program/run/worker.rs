@@ -7,7 +7,7 @@ use super::process_tree::for_each;
 use crate::support::{Cluster, EXIT_USAGE, TOKEN, eventually, kenger};
 
 /// Its job is a child that handles SIGTERM, below a shell with a trap. It outlasts every delay of `kenger run`.
-const WORKER: &str = r#"
+pub(super) const WORKER: &str = r#"
 import signal, subprocess, time
 signals = []
 signal.signal(signal.SIGTERM, lambda *_: signals.append(1))

@@ -1,0 +1,192 @@
+//! A server or worker behind npm gets one signal, whether or not that npm forwards signals.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use nix::sys::signal::Signal;
+
+use super::process_tree::{assert_graceful_stop, for_each, run};
+use super::worker::WORKER;
+use super::{Running, Service};
+use crate::support::{kenger, skip};
+
+/// These drop the signals that they catch. The machine's own npm is tested too.
+const OLD_VERSIONS: [&str; 2] = ["9.9.4", "10.2.4"];
+
+/// Dies of a second signal, and keeps its port for longer than every delay of `kenger run`.
+const ONCE: &str = "
+const server = require('net').createServer().listen(process.argv[2], '127.0.0.1', () => console.log('server listens'));
+process.once('SIGTERM', () => setTimeout(() => server.close(() => console.log('server exits')), 4000));
+";
+
+/// Exits at the second signal. It reports each after a second, because two signals in a moment are one request.
+const TWICE: &str = "
+const server = require('net').createServer().listen(process.argv[2], '127.0.0.1', () => console.log('server listens'));
+let count = 0;
+process.on('SIGTERM', () => {
+    count++;
+    setTimeout(() => { console.log(`server has got ${count}`); if (count > 1) server.close(); }, 1000);
+});
+";
+
+/// Returns the directory with the program `npm` of this version.
+fn install(version: &str) -> Result<PathBuf, String> {
+    let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("npm-{version}"));
+    fs::create_dir_all(&root).unwrap();
+    let lock = File::create(root.join("lock")).unwrap();
+    lock.lock().unwrap();
+
+    let programs = root.join("node_modules/.bin");
+    if !programs.join("npm").exists() {
+        let mut npm = Command::new("npm");
+        npm.args(["install", "--no-save", "--no-audit", "--no-fund", "--prefix"]).arg(&root);
+        let output = npm.arg(format!("npm@{version}")).output().map_err(|error| format!("npm: {error}"))?;
+        if !output.status.success() {
+            return Err(format!("cannot install npm {version}: {}", String::from_utf8_lossy(&output.stderr)));
+        }
+    }
+    Ok(programs)
+}
+
+/// Runs the cases with each npm. `test` gets the value of `PATH`, and the case.
+fn with_each_npm(name: &str, cases: &[&str], test: impl Fn(&str, &str) + Sync) {
+    let own = std::env::var("PATH").unwrap();
+    let old = OLD_VERSIONS.iter().map(|version| Ok(format!("{}:{own}", install(version)?.display())));
+    match old.chain([Ok(own.clone())]).collect::<Result<Vec<_>, String>>() {
+        Ok(paths) => paths.iter().for_each(|path| for_each(cases, |case| test(path, case))),
+        Err(reason) => skip(name, &reason),
+    }
+}
+
+/// Gives the command a package whose script `start` is this one.
+fn with_package(mut command: Command, service: &Service, path: &str, script: &str) -> Command {
+    let package = serde_json::json!({ "scripts": { "start": script, "serve": "$SERVER" } });
+    fs::write(service.directory.path().join("package.json"), package.to_string()).unwrap();
+
+    command.current_dir(&service.directory).env("PATH", path);
+    command.envs([
+        ("npm_config_offline", "true"),
+        ("npm_config_update_notifier", "false"),
+        ("npm_config_cache", "cache"),
+    ]);
+    command
+}
+
+#[test]
+fn a_server_receives_sigterm_once() {
+    let scripts = [
+        "$SERVER && true",
+        "exec $SERVER",
+        "npm run serve",
+        "$SERVER; sleep 600",
+        "trap 'kill $!' TERM; $SERVER 4 & wait; wait",
+        "trap : TERM; $SERVER; true",
+    ];
+    with_each_npm("a_server_receives_sigterm_once", &scripts, |path, script| {
+        let service = Service::new();
+        let command = with_package(run(&service, &["npm", "start"]), &service, path, script);
+        assert_graceful_stop(command, Signal::SIGTERM, Signal::SIGTERM);
+    });
+}
+
+#[test]
+fn a_server_receives_sigint_once() {
+    let scripts = ["$SERVER && true", "exec $SERVER", "$SERVER & wait"];
+    with_each_npm("a_server_receives_sigint_once", &scripts, |path, script| {
+        let service = Service::new();
+        let command = with_package(run(&service, &["npm", "start"]), &service, path, script);
+        let received = if script.ends_with("wait") { Signal::SIGTERM } else { Signal::SIGINT };
+        assert_graceful_stop(command, Signal::SIGINT, received);
+    });
+}
+
+#[test]
+fn a_handler_for_one_signal_completes_whatever_has_started_npm() {
+    let wrappers = [
+        "exec npm start",
+        "while true; do npm start; done",
+        "trap 'kill $!' TERM; npm start & wait; wait",
+        "exec timeout --foreground 600 npm start",
+    ];
+    with_each_npm(
+        "a_handler_for_one_signal_completes_whatever_has_started_npm",
+        &wrappers,
+        |path, wrapper| {
+            let service = Service::new();
+            fs::write(service.directory.path().join("once.js"), ONCE).unwrap();
+            let script = format!("exec node once.js {}", service.port);
+            let mut running =
+                Running::start(with_package(run(&service, &["sh", "-c", wrapper]), &service, path, &script));
+
+            running.line("server listens");
+            running.signal(Signal::SIGTERM);
+            running.line("server exits");
+            assert_eq!(running.exit_code(), Some(if wrapper.starts_with("while") { 143 } else { 0 }));
+        },
+    );
+}
+
+#[test]
+fn a_wrapper_between_two_npms_is_stopped_after_the_server() {
+    // As concurrently does, it has more to stop than the server.
+    let scripts = ["sh -c 'trap \"echo wrapper stops; exit\" TERM; npm run serve & sleep 600 & wait'; true"];
+    with_each_npm("a_wrapper_between_two_npms_is_stopped_after_the_server", &scripts, |path, script| {
+        let service = Service::new();
+        let mut running =
+            Running::start(with_package(run(&service, &["npm", "start"]), &service, path, script));
+        running.line("server listens");
+        running.signal(Signal::SIGTERM);
+        assert_eq!(running.line("server exits"), "server exits after SIGTERM");
+        running.line("wrapper stops");
+        running.exit_code();
+    });
+}
+
+#[test]
+fn a_second_request_reaches_the_server_once() {
+    with_each_npm("a_second_request_reaches_the_server_once", &["exec node twice.js"], |path, script| {
+        let service = Service::new();
+        fs::write(service.directory.path().join("twice.js"), TWICE).unwrap();
+        let script = format!("{script} {}", service.port);
+        let mut running =
+            Running::start(with_package(run(&service, &["npm", "start"]), &service, path, &script));
+
+        running.line("server listens");
+        for expected in ["server has got 1", "server has got 2"] {
+            running.signal(Signal::SIGTERM);
+            assert_eq!(running.line("server has got"), expected);
+        }
+        assert_eq!(running.exit_code(), Some(0));
+    });
+}
+
+#[test]
+fn a_worker_receives_sigterm_once_and_its_job_none() {
+    let scripts = ["python3 -c \"$CODE\"; true", "exec python3 -c \"$CODE\""];
+    with_each_npm("a_worker_receives_sigterm_once_and_its_job_none", &scripts, |path, script| {
+        let service = Service::new();
+        let mut command = kenger();
+        command.args("run --ns demo --worker jobs --registry 127.0.0.1:1 --drain 1m -- npm start".split(' '));
+        command.env("CODE", WORKER);
+        let mut running = Running::start(with_package(command, &service, path, script));
+
+        running.line("working");
+        running.signal(Signal::SIGTERM);
+        assert_eq!(running.line("finished"), "finished with 0 after 1 signal");
+        assert_eq!(running.exit_code(), Some(0));
+    });
+}
+
+#[test]
+fn a_script_that_has_not_started_its_server_is_stopped() {
+    let scripts = ["echo built $((1 + 1)); sleep 600; $SERVER"];
+    with_each_npm("a_script_that_has_not_started_its_server_is_stopped", &scripts, |path, script| {
+        let service = Service::new();
+        let mut running =
+            Running::start(with_package(run(&service, &["npm", "start"]), &service, path, script));
+        running.line("built 2");
+        running.signal(Signal::SIGTERM);
+        assert_eq!(running.exit_code(), Some(143));
+    });
+}
