@@ -153,12 +153,16 @@ impl Unit {
     async fn limit_drain(&self, limit: Duration, stopped: impl Future<Output = Result<()>>) -> Result<()> {
         let mut stopped = pin!(stopped);
         let mut patience = limit + SIGNAL_INTERVAL;
+        let mut has_warned = false;
         loop {
             if let Ok(result) = timeout(patience, &mut stopped).await {
                 return result;
             }
             // Fails if it has just exited.
-            if systemd::systemctl(&["kill", "--kill-who=main", &self.to_string()]).await.is_ok() {
+            let is_signalled =
+                systemd::systemctl(&["kill", "--kill-who=main", &self.to_string()]).await.is_ok();
+            if is_signalled && !has_warned {
+                has_warned = true;
                 warn(&format!("{self} has not stopped within {limit:?}; ending its remaining requests"));
             }
             patience = SIGNAL_INTERVAL;
