@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use kenger_types::HealthPath;
@@ -17,6 +17,7 @@ use super::environment::Variable;
 use super::lifecycle::Lifecycle;
 use super::links::Link;
 use super::names;
+use super::program::Program;
 use super::unit::Unit;
 use crate::{CommandError, Result};
 
@@ -42,8 +43,10 @@ pub(super) struct Definition {
 /// How the program is started and checked. Stored as JSON.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Invocation {
-    /// From [`find_program`](super::resolve::find_program). `None` if there are only workers.
+    /// See [`Program::resolved`]. `None` if there are only workers.
     pub(super) program: Option<PathBuf>,
+    /// See [`Program::typed`]. `None` if a release before 0.12 has written the record.
+    pub(super) typed_program: Option<PathBuf>,
     pub(super) arguments: Vec<OsString>,
     /// The variable `PATH`.
     pub(super) search_path: OsString,
@@ -58,6 +61,18 @@ pub(super) struct Invocation {
     pub(super) links: Option<Vec<Link>>,
     #[serde(default)]
     pub(super) env_files: EnvFiles,
+}
+
+impl Invocation {
+    pub(super) fn set_program(&mut self, program: Program) {
+        self.program = Some(program.resolved);
+        self.typed_program = Some(program.typed);
+    }
+
+    /// Returns the path at which the next version looks for its program.
+    pub(super) fn program_as_typed(&self) -> Option<&Path> {
+        self.typed_program.as_deref().or(self.program.as_deref())
+    }
 }
 
 impl Definition {
@@ -188,7 +203,13 @@ impl Definition {
 
     /// Returns the program and its arguments, for a shell.
     pub(super) fn command(&self) -> String {
-        self.words().map(|word| shell_word(&word.to_string_lossy())).collect::<Vec<_>>().join(" ")
+        self.command_with(self.invocation.program.as_deref())
+    }
+
+    fn command_with(&self, program: Option<&Path>) -> String {
+        let arguments = self.invocation.arguments.iter().map(OsString::as_os_str);
+        let words = program.map(Path::as_os_str).into_iter().chain(arguments);
+        words.map(|word| shell_word(&word.to_string_lossy())).collect::<Vec<_>>().join(" ")
     }
 
     /// Returns what the machines of a version should agree on. Their paths may differ.
@@ -227,13 +248,14 @@ impl Definition {
 
         let flags: Vec<_> =
             flags.iter().map(|(name, value)| format!("--{name}={}", shell_word(value))).collect();
-        format!("kenger deploy {} {} -- {}", self.unit.namespace, flags.join(" "), self.command())
+        let command = self.command_with(self.invocation.program_as_typed());
+        format!("kenger deploy {} {} -- {command}", self.unit.namespace, flags.join(" "))
     }
 }
 
 #[cfg(test)]
 impl Definition {
-    pub(super) fn example(directory: &std::path::Path) -> Self {
+    pub(super) fn example(directory: &Path) -> Self {
         Self {
             unit: Unit::new(&"shop".parse().unwrap(), &"v2".parse().unwrap()),
             directory: directory.to_owned(),

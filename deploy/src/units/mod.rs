@@ -29,6 +29,7 @@ mod links;
 mod names;
 mod one_off;
 mod pinning;
+mod program;
 pub mod recovery;
 mod release;
 pub mod repair;
@@ -37,6 +38,8 @@ mod rollback;
 mod settings;
 mod startup;
 mod template;
+#[cfg(test)]
+mod test_tree;
 mod turn;
 mod unit;
 

@@ -34,7 +34,9 @@ impl Definition {
 
     /// Returns the links by which the settings reach a directory now.
     pub(super) fn links_to(&self, directory: &Path) -> Vec<Link> {
-        let mut found = Vec::new();
+        // A program in the version's directory is recorded without the link.
+        let program = self.invocation.typed_program.iter();
+        let mut found: Vec<_> = program.filter_map(|path| Link::in_path(path, directory)).collect();
         self.map_texts(|_, text, _| {
             found.extend(Link::in_text(&text.to_string_lossy(), directory));
             None

@@ -15,6 +15,7 @@ use super::definition::{Definition, Invocation, PORT_FLAGS};
 use super::environment::{self, Variable};
 use super::lifecycle::{CommandFlags, Lifecycle, LifecycleFlags};
 use super::links::{self, Link};
+use super::program::Program;
 use super::recovery::{RecoveredVersion, Recovery};
 use super::release::Release;
 use super::repair::warn_of_links_to_siblings;
@@ -98,14 +99,12 @@ impl Settings {
         links.extend(previous.into_iter().flat_map(|previous| inherited_links(previous, &directory)));
 
         let mut definition = match (self.program.split_first(), previous) {
-            (None, Some(previous)) => reuse(installed::definition(previous, registry)?, unit, directory)?,
+            (None, Some(previous)) => {
+                reuse(installed::definition(previous, registry)?, unit, directory, &links)?
+            }
             (words, _) => Definition {
                 unit,
                 invocation: Invocation {
-                    program: words
-                        .map(|(program, _)| links::pin_path(&links, program.as_ref()))
-                        .map(|program| resolve::find_program(program.as_os_str(), &directory))
-                        .transpose()?,
                     arguments: words.map(|(_, arguments)| arguments.to_vec()).unwrap_or_default(),
                     search_path: env::var_os("PATH").unwrap_or_else(|| "/usr/local/bin:/usr/bin:/bin".into()),
                     health_path: registry.default_health_path().await?.filter(|_| words.is_some()),
@@ -117,6 +116,10 @@ impl Settings {
                 lifecycle: Lifecycle::default(),
             },
         };
+
+        if let Some(name) = self.program.first() {
+            definition.invocation.set_program(Program::find(name, &definition.directory, &links)?);
+        }
 
         // Always kept, because two instances could corrupt the data.
         definition.lifecycle.stop_first = previous.is_some_and(|previous| previous.lifecycle.stop_first);
@@ -332,7 +335,7 @@ fn mentions(text: &str, directory: &Path) -> bool {
 }
 
 /// The program and entries of `PATH` in the previous directory, such as those of `.venv/bin`, move to the new one.
-fn reuse(previous: Definition, unit: Unit, directory: PathBuf) -> Result<Definition> {
+fn reuse(previous: Definition, unit: Unit, directory: PathBuf, links: &[Link]) -> Result<Definition> {
     // Such a path may be code, which must move, or data, which must not. A common parent is neither version's own.
     let arguments = previous.invocation.arguments.join(" ".as_ref());
     if !directory.starts_with(&previous.directory)
@@ -346,18 +349,22 @@ fn reuse(previous: Definition, unit: Unit, directory: PathBuf) -> Result<Definit
         )));
     }
 
+    // The previous directory may contain the link to the new one.
+    let is_linked = |path: &Path| links.iter().any(|link| path.starts_with(&link.path));
     let moved = |path: &Path| match path.strip_prefix(&previous.directory) {
-        Ok(relative) if previous.directory.parent().is_some() => directory.join(relative),
+        Ok(relative) if previous.directory.parent().is_some() && !is_linked(path) => directory.join(relative),
         _ => path.to_owned(),
     };
-    let program = previous.invocation.program.as_deref().map(moved);
-    let program =
-        program.map(|program| resolve::find_program(program.as_os_str(), &directory)).transpose()?;
+    let program = previous.invocation.program_as_typed().map(moved);
+    let program = program.map(|path| Program::find(path.as_os_str(), &directory, links)).transpose()?;
     let search_path =
         env::join_paths(env::split_paths(&previous.invocation.search_path).map(|entry| moved(&entry)));
     let search_path = search_path.unwrap_or(previous.invocation.search_path);
 
-    let mut invocation = Invocation { program, search_path, links: None, ..previous.invocation };
+    let mut invocation = Invocation { search_path, links: None, ..previous.invocation };
+    if let Some(program) = program {
+        invocation.set_program(program);
+    }
     invocation.env_files.relocate(moved);
     let definition = Definition { unit, directory, invocation, ..previous };
     say(&format!(
@@ -372,6 +379,34 @@ fn reuse(previous: Definition, unit: Unit, directory: PathBuf) -> Result<Definit
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::units::test_tree::TestTree;
+
+    #[test]
+    fn a_reused_program_is_looked_up_again() {
+        // The links of the first deployment, those that are switched before the second, and its program.
+        for (typed, links, switched, expected) in [
+            ("@/node/bin/app", "node -> a", "node -> b", "@/b/bin/app"),
+            ("../node/bin/app", "node -> a", "node -> b", "@/b/bin/app"),
+            (".venv/bin/app", "v1/.venv -> ../a", "v2/.venv -> ../b", "@/b/bin/app"),
+            ("@/v1/.venv/bin/app", "v1/.venv -> @/a", "v2/.venv -> @/b", "@/b/bin/app"),
+            ("@/current/.venv/bin/app", "current -> v1, v1/.venv -> @/a", "v2/.venv -> @/b", "@/b/bin/app"),
+            ("@/current/bin/app", "current -> v1", "current -> a", "@/v2/bin/app"),
+            ("../current/bin/app", "current -> v1", "current -> a", "@/v2/bin/app"),
+            ("@/disk/v1/bin/app", "disk -> .", "disk -> .", "@/v2/bin/app"),
+            ("@/tools/app", "tools -> v1/bin", "tools -> v1/bin", "@/v2/bin/app"),
+        ] {
+            let tree = TestTree::new(&["a/bin/app", "b/bin/app", "v1/bin/app", "v2/bin/app"]);
+            links.split(", ").for_each(|link| tree.add(link));
+            let mut first = Definition::example(&tree.path("v1"));
+            first
+                .invocation
+                .set_program(Program::find(tree.expand(typed).as_ref(), &first.directory, &[]).unwrap());
+
+            tree.add(switched);
+            let second = reuse(first.clone(), first.unit, tree.path("v2"), &[]).unwrap();
+            assert_eq!(tree.shorten(second.invocation.program.unwrap()), expected, "{typed}");
+        }
+    }
 
     /// Returns the settings that a backup gets from a deployment with these flags, after a restore.
     fn after_restore(flags: &str) -> String {
