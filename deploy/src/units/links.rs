@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 
 /// Besides white space, these separate a path from the rest of a command, a list or a URL.
 const DELIMITERS: &str = "\"'`=:,;&|<>()[]{}?#";
+/// A path follows these, instead of a host.
+const FILE_SCHEMES: [&str; 4] = ["file", "unix", "sqlite", "sqlite3"];
 
 /// Stored as JSON.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -119,7 +121,7 @@ impl Link {
             let parent = text[..start].rsplit([' ', '=', ':']).next().unwrap_or_default();
             let is_computed =
                 parent.starts_with("..") || parent.contains('$') || parent.ends_with(['"', '\'']);
-            is_computed && ends_name(after) && !path.ends_with(&self.path)
+            is_computed && !ends_in_url(&text[..start]) && ends_name(after) && !path.ends_with(&self.path)
         })
     }
 }
@@ -152,6 +154,15 @@ fn begins_path(before: &str) -> bool {
     let is_option = word.starts_with('-') && word.len() <= "-I".len();
     let continues = before.ends_with(":/") || before.ends_with(['}', ')']);
     (word.is_empty() || word == "@" || is_option) && !continues
+}
+
+/// Returns true if the last word is a URL with a host, unlike `unix://$BASE`.
+fn ends_in_url(text: &str) -> bool {
+    let word =
+        text.rsplit(|char: char| char.is_whitespace() || ",;|".contains(char)).next().unwrap_or_default();
+    word.rsplit_once("://").is_some_and(|(scheme, rest)| {
+        !rest.starts_with('/') && !FILE_SCHEMES.iter().any(|known| scheme.ends_with(known))
+    })
 }
 
 fn ends_name(after: &str) -> bool {
@@ -202,11 +213,24 @@ mod tests {
             "http:/%",
             "${ROOT}%",
             "/opt/current",
+            "curl https://example.com/$V/current",
+            "https://$HOST:8443/current/",
+            "curl \"http://api/$V\"/current",
+            "s3://builds?path=${V}/current",
         ] {
             assert_eq!(outcome(text), (false, false), "{text}");
         }
-        for text in ["%/../shared", "%*", "%$N", "rsync me@host:%", "../current/app", "cd \"$BASE\"/current"]
-        {
+        for text in [
+            "%/../shared",
+            "%*",
+            "%$N",
+            "rsync me@host:%",
+            "../current/app",
+            "cd \"$BASE\"/current",
+            "unix://$BASE/current/puma.sock",
+            "sqlite:///$BASE/current/db",
+            "curl https://example.com; cd /srv/$APP/current",
+        ] {
             assert_eq!(outcome(text), (false, true), "{text}");
         }
     }
