@@ -124,6 +124,42 @@ impl Link {
             is_computed && !ends_in_url(&text[..start]) && ends_name(after) && !path.ends_with(&self.path)
         })
     }
+
+    /// If a path leads through this link and then through one of the release to a directory outside, as Capistrano's `storage` does,
+    /// returns it with the target of the second link. That outlasts the release.
+    pub(super) fn shared_directory(&self, text: &str) -> Option<String> {
+        let rest = text.strip_prefix(&self.path)?.strip_prefix('/')?;
+        let pinned = self.target.join(rest);
+        // What does not exist may also be a list or a pattern.
+        let is_directory =
+            pinned.is_dir() || !(pinned.exists() || rest.contains(|char| is_delimiter(char) || char == '*'));
+        if !is_directory || rest.starts_with('/') || rest.split('/').any(|name| name == "..") {
+            return None;
+        }
+
+        let ends = rest.match_indices('/').map(|(end, _)| end).chain([rest.len()]);
+        ends.map(|end| rest.split_at(end)).find_map(|(link, below)| {
+            Some(format!("{}{below}", self.outside_target(&self.target.join(link))?.to_str()?))
+        })
+    }
+
+    /// Returns the target of a link in the release, if that lies outside. Other links in it stay, because the data may move.
+    fn outside_target(&self, link: &Path) -> Option<PathBuf> {
+        let mut target = link.parent()?.canonicalize().ok()?;
+        for part in &link.read_link().ok()? {
+            if part == ".." {
+                target = target.canonicalize().ok()?;
+                target.pop();
+            } else if part != "." {
+                target.push(part);
+            }
+        }
+
+        let is_inside = |path: &Path| path.starts_with(&self.target) || path.starts_with(&self.path);
+        let real = target.canonicalize().unwrap_or_else(|_| target.clone());
+        let target = if is_inside(&target) { real.clone() } else { target };
+        (!is_inside(&real)).then_some(target)
+    }
 }
 
 pub(super) fn pin(links: &[Link], text: &str, syntax: Syntax) -> String {
@@ -175,6 +211,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+    use crate::units::test_tree::TestTree;
 
     const LINK: &str = "/srv/shop/current";
 
@@ -282,5 +319,45 @@ mod tests {
             root.join("shop/v2")
         );
         assert_eq!(current.moved(&root.join("shop/v1"), &root.join("elsewhere")), None);
+    }
+
+    #[test]
+    fn only_a_directory_outside_the_release_is_shared() {
+        let tree = TestTree::new(&[
+            "disk/storage/photos/",
+            "disk/storage/key",
+            "shared -> disk",
+            "current -> releases/1",
+            "releases/1/dist/",
+            "releases/1/static -> dist",
+            "releases/1/assets -> @/current/dist",
+            "releases/1/storage -> @/shared/storage",
+            "releases/1/public/uploads -> ../../../shared/storage/",
+            "releases/1/public/storage -> ../storage/photos",
+            "releases/1/key -> @/shared/storage/key",
+        ]);
+        let link = Link { path: tree.expand("@/current"), target: tree.path("releases/1") };
+
+        for (text, expected) in [
+            ("@/current/storage", Some("@/shared/storage")),
+            ("@/current/storage/", Some("@/shared/storage/")),
+            ("@/current/storage/photos", Some("@/shared/storage/photos")),
+            ("@/current/storage/not/yet", Some("@/shared/storage/not/yet")),
+            ("@/current/public/uploads", Some("@/shared/storage")),
+            ("@/current/public/storage", Some("@/disk/storage/photos")),
+            ("@/current", None),
+            ("@/current/", None),
+            ("@/current/dist", None),
+            ("@/current/static", None),
+            ("@/current/assets", None),
+            ("@/current/key", None),
+            ("@/current/storage/key", None),
+            ("@/current/storage/../dist", None),
+            ("@/current/storage/photos:@/current/dist", None),
+            ("--root=@/current/storage", None),
+        ] {
+            let shared = link.shared_directory(&tree.expand(text)).map(|path| tree.shorten(path));
+            assert_eq!(shared.as_deref(), expected, "{text}");
+        }
     }
 }

@@ -14,6 +14,8 @@ use crate::process::terminal::{say, warn};
 #[derive(Default)]
 struct Uses {
     pinned: BTreeSet<String>,
+    /// The variables that name a [shared directory](Link::shared_directory).
+    shared: BTreeSet<String>,
     unpinned: BTreeSet<String>,
 }
 
@@ -46,7 +48,11 @@ impl Definition {
 
     /// Returns the settings as the units get them.
     pub(super) fn pinned(&self) -> Self {
-        self.map_texts(|_, text, syntax| Some(links::pin(self.links(), text.to_str()?, syntax)))
+        self.map_texts(|_, text, syntax| {
+            let text = text.to_str()?;
+            let shared = self.links().iter().find_map(|link| shared_directory(link, text, syntax));
+            shared.or_else(|| Some(links::pin(self.links(), text, syntax)))
+        })
     }
 
     /// Returns the variables that differ in the units.
@@ -58,7 +64,7 @@ impl Definition {
         self.links()
             .iter()
             .map(|link| self.uses(link))
-            .any(|uses| !uses.pinned.is_empty() || !uses.unpinned.is_empty())
+            .any(|uses| [uses.pinned, uses.shared, uses.unpinned].iter().any(|names| !names.is_empty()))
     }
 
     pub(super) fn report_links(&self) {
@@ -66,9 +72,15 @@ impl Definition {
         let list = |names: BTreeSet<String>| names.into_iter().reduce(|a, b| format!("{a}, {b}"));
         for link in self.links() {
             let Link { path, target } = link;
-            let Uses { pinned, unpinned } = self.uses(link);
+            let Uses { pinned, shared, unpinned } = self.uses(link);
             if let Some(names) = list(pinned) {
                 say(&format!("{version} gets {} instead of the link {path} in: {names}", target.display()));
+            }
+            if let Some(names) = list(shared) {
+                say(&format!(
+                    "{version} gets the shared directory to which {} links in: {names}",
+                    target.display()
+                ));
             }
             if let Some(names) = list(unpinned) {
                 warn(&format!(
@@ -83,6 +95,11 @@ impl Definition {
         let mut uses = Uses::default();
         self.map_texts(|name, text, syntax| {
             let typed = text.to_string_lossy();
+            if shared_directory(link, &typed, syntax).is_some() {
+                uses.shared.insert(name.to_owned());
+                return None;
+            }
+
             let pinned = link.pin(&typed, syntax);
             if pinned.text != typed {
                 let names = if text.to_str().is_some() { &mut uses.pinned } else { &mut uses.unpinned };
@@ -133,6 +150,11 @@ impl Definition {
         }
         copy
     }
+}
+
+/// An application may store the paths that it builds from a variable, and use them after its release is deleted.
+fn shared_directory(link: &Link, text: &str, syntax: Syntax) -> Option<String> {
+    if syntax == Syntax::Variable { link.shared_directory(text) } else { None }
 }
 
 #[cfg(test)]
