@@ -13,7 +13,7 @@ use super::definition::Definition;
 use super::history::History;
 use super::release::{Release, Snapshot};
 use super::startup::{self, Failure};
-use super::{account, installed, interpreters, names, one_off};
+use super::{account, installed, interpreters, link_warnings, names, one_off};
 use crate::driver::registry::Registry;
 use crate::driver::{self, Backend, Candidate, Deployment, Options, Tool, machines};
 use crate::machine::inventory;
@@ -138,11 +138,12 @@ impl Backend for Units<'_> {
         }
 
         self.definition.report_links();
-        self.definition
-            .warnings()
-            .iter()
-            .chain(&interpreters::warnings(&self.definition))
-            .for_each(|warning| warn(warning));
+        let warnings = [
+            self.definition.warnings(),
+            link_warnings::missing_dir(&self.definition),
+            interpreters::warnings(&self.definition),
+        ];
+        warnings.iter().flatten().for_each(|warning| warn(warning));
         say(&format!("starting {} {} as {unit}", unit.namespace, unit.version));
         self.definition.install().await?;
         self.release.save()

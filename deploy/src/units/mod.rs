@@ -25,6 +25,7 @@ mod installed;
 mod interpreters;
 mod legacy;
 mod lifecycle;
+mod link_warnings;
 mod links;
 mod names;
 mod one_off;

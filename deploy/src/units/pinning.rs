@@ -114,7 +114,7 @@ impl Definition {
     }
 
     /// Calls `replace` with the name, text and syntax of each setting that may have a path. Returns a copy with the replacements.
-    fn map_texts(&self, mut replace: impl FnMut(&str, &OsStr, Syntax) -> Option<String>) -> Self {
+    pub(super) fn map_texts(&self, mut replace: impl FnMut(&str, &OsStr, Syntax) -> Option<String>) -> Self {
         let mut copy = self.clone();
         let mut syntax = Syntax::Argument;
         for argument in &mut copy.invocation.arguments {

@@ -21,7 +21,7 @@ use super::release::Release;
 use super::repair::warn_of_links_to_siblings;
 use super::resolve::Location;
 use super::unit::Unit;
-use super::{expansion, installed, names, resolve};
+use super::{expansion, installed, link_warnings, names, resolve};
 use crate::driver::registry::Registry;
 use crate::machine::layout::Layout;
 use crate::process::terminal::{say, warn};
@@ -135,6 +135,9 @@ impl Settings {
         if let Some(previous) = previous.and_then(|previous| installed::definition(previous, registry).ok()) {
             self.warn_of_differences(&previous, &definition);
             warn_of_links_to(&previous, &definition);
+            if let Some(warning) = link_warnings::inherited_program(&previous, &definition) {
+                warn(&warning);
+            }
         } else if definition.links().is_empty() {
             warn_of_links_to_siblings(&definition);
         }

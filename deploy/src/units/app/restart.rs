@@ -15,7 +15,7 @@ use crate::units::history::History;
 use crate::units::lifecycle::LifecycleFlags;
 use crate::units::release::Release;
 use crate::units::unit::{STATE_INTERVAL, UnitState};
-use crate::units::{account, cleanup, installed, lock, repair, startup};
+use crate::units::{account, cleanup, installed, link_warnings, lock, repair, startup};
 use crate::{CommandError, Result, driver};
 
 #[derive(Args)]
@@ -44,6 +44,7 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
         warn(&format!("the files of {version} have changed since its deployment: {changes}"));
     }
     definition.env_file_warnings().iter().for_each(|warning| warn(warning));
+    link_warnings::switched(&definition).iter().for_each(|warning| warn(warning));
     account::prepare(&registry).await?;
 
     let _deferred = StopSignals::listen()?;
