@@ -13,7 +13,7 @@ use super::definition::Definition;
 use super::history::History;
 use super::release::{Release, Snapshot};
 use super::startup::{self, Failure};
-use super::{account, installed, interpreters, link_warnings, names, one_off};
+use super::{account, directories, installed, interpreters, link_warnings, names, one_off};
 use crate::driver::registry::Registry;
 use crate::driver::{self, Backend, Candidate, Deployment, Options, Tool, machines};
 use crate::machine::inventory;
@@ -58,6 +58,7 @@ impl<'a> Units<'a> {
         }
 
         if snapshot.is_some() {
+            directories::check(&definition).await?;
             Attempt::record(registry, &release, options).await?;
         }
 

@@ -16,6 +16,7 @@ mod backend;
 mod cleanup;
 mod definition;
 mod diagnosis;
+mod directories;
 mod env_files;
 mod environment;
 mod expansion;

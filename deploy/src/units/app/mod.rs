@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use kenger_types::{NamespaceName, ServiceVersion};
 
-use super::{DeployCommand, installed, one_off, repair, resolve};
+use super::{DeployCommand, directories, installed, one_off, repair, resolve};
 use crate::driver::registry::Registry;
 use crate::machine::systemd;
 use crate::{Result, block_on};
@@ -110,5 +110,6 @@ async fn run_program(
     let registry = Registry::new(namespace)?;
     let mut definition = installed::definition(&installed::current(&registry).await?, &registry)?;
     definition.directory = resolve::directory(Some(&dir.unwrap_or(definition.directory)))?;
+    directories::check(&definition).await?;
     one_off::run_attached(&definition, program).await
 }

@@ -15,7 +15,7 @@ use crate::units::history::History;
 use crate::units::lifecycle::LifecycleFlags;
 use crate::units::release::Release;
 use crate::units::unit::{STATE_INTERVAL, UnitState};
-use crate::units::{account, cleanup, installed, link_warnings, lock, repair, startup};
+use crate::units::{account, cleanup, directories, installed, link_warnings, lock, repair, startup};
 use crate::{CommandError, Result, driver};
 
 #[derive(Args)]
@@ -46,6 +46,7 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     definition.env_file_warnings().iter().for_each(|warning| warn(warning));
     link_warnings::switched(&definition).iter().for_each(|warning| warn(warning));
     account::prepare(&registry).await?;
+    directories::check(&definition).await?;
 
     let _deferred = StopSignals::listen()?;
     let since = unix_seconds();

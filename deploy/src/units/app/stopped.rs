@@ -12,7 +12,7 @@ use crate::units::definition::Definition;
 use crate::units::history::History;
 use crate::units::release::{Release, Snapshot};
 use crate::units::settings::Settings;
-use crate::units::{installed, listen_for_interrupt, one_off, repair};
+use crate::units::{directories, installed, listen_for_interrupt, one_off, repair};
 use crate::{CommandError, Result};
 
 /// Returns true after `kenger app stop`. A version also stops when other machines replace it, and must then be able to follow them.
@@ -47,6 +47,9 @@ pub(super) async fn set(registry: &Registry, settings: &Settings, migrates: bool
     let mut new = old.clone();
     settings.apply(&mut new)?;
     new.check()?;
+    if migrates {
+        directories::check(&new).await?;
+    }
     new.report_links();
     new.warnings().iter().chain(&new.env_file_warnings()).for_each(|warning| warn(warning));
     release.invocation = Some(new.invocation.clone());
