@@ -139,10 +139,12 @@ impl Backend for Units<'_> {
         }
 
         self.definition.report_links();
+        let versions =
+            Vec::from_iter(Release::all(&unit.namespace)?.into_iter().map(|release| release.directory));
         let warnings = [
             self.definition.warnings(),
             link_warnings::missing_dir(&self.definition),
-            interpreters::warnings(&self.definition),
+            interpreters::warnings(&self.definition, &versions),
         ];
         warnings.iter().flatten().for_each(|warning| warn(warning));
         say(&format!("starting {} {} as {unit}", unit.namespace, unit.version));

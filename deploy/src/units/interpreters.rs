@@ -2,18 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::env;
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use super::copied_environments::{self, Copied};
 use super::definition::Definition;
 use super::links::{self, Link, Syntax};
+use super::python::{head, interpreter, is_environment, is_python};
 
-/// How much of a script is read.
-const HEAD_BYTES: u64 = 8 << 10;
-
-/// Checks the scripts that the command, the workers and `--before` name, and those that their shell scripts name.
-pub(super) fn warnings(definition: &Definition) -> Vec<String> {
+/// Checks the scripts that the command, the workers and `--before` name, those that their shell scripts name, and the
+/// version's environments. `versions` has the directories of the application's versions.
+pub(super) fn warnings(definition: &Definition, versions: &[PathBuf]) -> Vec<String> {
     let definition = &definition.pinned();
     let lifecycle = &definition.lifecycle;
     let mut scripts = BTreeSet::from_iter(definition.invocation.program.clone());
@@ -34,7 +32,24 @@ pub(super) fn warnings(definition: &Definition) -> Vec<String> {
         }));
     }
     warnings.extend(scripts.iter().filter_map(|script| check(script, definition)));
+
+    if let Some(Copied { environment, file, origin }) = copied_environments::find(definition, versions) {
+        let remedy = recreate(&environment);
+        if !warnings.iter().any(|warning| warning.ends_with(&remedy)) {
+            warnings.push(format!(
+                "{} names {}, so {} may run the code or libraries of that version. {remedy}",
+                file.display(),
+                origin.display(),
+                definition.unit.version
+            ));
+        }
+    }
     warnings
+}
+
+/// Starting the program with the environment's own Python is no remedy: an editable installation still names the old code.
+fn recreate(environment: &Path) -> String {
+    format!("Delete {} and create it again at that path, instead of copying it", environment.display())
 }
 
 fn named_files(command: &str, definition: &Definition) -> Vec<PathBuf> {
@@ -78,56 +93,17 @@ fn check(script: &Path, definition: &Definition) -> Option<String> {
     let is_switched = Link::in_path(named, &definition.directory).is_some();
 
     let remedy = match script.starts_with(own) {
-        true => format!("Delete {} and create it again at that path, instead of copying it", own.display()),
+        true => recreate(own),
         false => "Correct its #! line".to_owned(),
     };
     (script.starts_with(&definition.directory) && (is_foreign || is_switched)).then(|| {
         format!(
-            "{} runs {}, so it may get other libraries than those of {}. {remedy}; or start the program with {}, as in \
-             `python -m gunicorn`",
+            "{} runs {}, so it may get other libraries than those of {}. {remedy}",
             script.display(),
             interpreter.display(),
-            definition.unit.version,
-            own.strip_prefix(&definition.directory).unwrap_or(own).join("bin/python").display()
+            definition.unit.version
         )
     })
-}
-
-/// Returns the Python that a script names by an absolute path.
-fn interpreter(script: &Path) -> Option<PathBuf> {
-    let text = head(script)?;
-    if script.ends_with("bin/activate") {
-        let mut values = text.lines().filter_map(|line| first_path(line.split_once("VIRTUAL_ENV=")?.1));
-        return values.next().map(|root| root.join("bin/python"));
-    }
-
-    let mut lines = text.strip_prefix("#!")?.lines();
-    let first = lines.next()?;
-    // pip goes through /bin/sh if the path is long or has a space.
-    let line = lines.next().and_then(|second| second.strip_prefix("'''exec'")).unwrap_or(first);
-    first_path(line).filter(|path| is_python(path)).map(Path::to_owned)
-}
-
-fn first_path(text: &str) -> Option<&Path> {
-    let word = match text.trim_start().strip_prefix(['"', '\'']) {
-        Some(quoted) => quoted.split(['"', '\'']).next(),
-        None => text.split_whitespace().next(),
-    };
-    word.map(Path::new).filter(|path| path.is_absolute())
-}
-
-fn is_python(path: &Path) -> bool {
-    path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("python"))
-}
-
-fn is_environment(path: &Path) -> bool {
-    path.join("pyvenv.cfg").exists() || path.join("conda-meta").exists()
-}
-
-fn head(path: &Path) -> Option<String> {
-    let mut bytes = Vec::new();
-    File::open(path).ok()?.take(HEAD_BYTES).read_to_end(&mut bytes).ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 #[cfg(test)]
@@ -157,21 +133,23 @@ mod tests {
         let mut definition = Definition::example(&root.join("v2"));
         definition.invocation.search_path = root.join("v2/.venv/bin").into();
         definition.lifecycle.workers.insert("jobs".to_owned(), command.to_owned());
-        warnings(&definition)
+        warnings(&definition, &[])
     }
 
     #[test]
     fn a_copied_environment_is_found_wherever_its_scripts_run() {
+        // A second warning is about the script itself.
         for (command, count) in [
             (".venv/bin/gunicorn app:app", 1),
             ("true && A=1 flock x ./.venv/bin/gunicorn; gunicorn", 1),
             ("gunicorn", 1),
             ("./start", 1),
-            ("./manage.py migrate", 1),
+            ("./manage.py migrate", 2),
             (". .venv/bin/activate; python app.py", 1),
-            ("sh linked.sh", 1),
-            (".venv/bin/python -m gunicorn", 0),
-            (".venv/bin/python3 manage.py", 0),
+            ("sh linked.sh", 2),
+            (".venv/bin/python -m gunicorn", 1),
+            ("uv run --no-sync serve", 1),
+            (".venv/bin/python3 manage.py", 1),
         ] {
             assert_eq!(warnings_for(command, "#!@/v1/.venv/bin/python3\n").len(), count, "{command}");
         }

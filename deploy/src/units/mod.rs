@@ -3,10 +3,11 @@
 //! This command supervises nothing. The leader decides the rollout, `kenger run` stops a version that has lost, and the unit enables
 //! itself once it serves and disables itself once it has lost. Wherever the outcome depends on this process, stop signals wait.
 //!
-//! Modules use each other in one direction: [`files`], [`lifecycle`], [`links`], [`names`] ← [`environment`], [`resolve`],
-//! [`unit`](mod@unit) ← [`env_files`], [`expansion`], [`recovery`] ← [`definition`] ← [`account`], [`diagnosis`], [`pinning`],
-//! [`release`] ← [`attempt`], [`history`], [`interpreters`], [`template`] ← [`legacy`] ← [`cleanup`], [`installed`], [`startup`] ←
-//! [`turn`] ← [`one_off`], [`repair`], [`settings`] ← [`backend`] ← [`rollback`] ← [`app`].
+//! Modules use each other in one direction: [`files`], [`lifecycle`], [`links`], [`names`], [`python`] ← [`environment`], [`resolve`],
+//! [`unit`](mod@unit) ← [`env_files`], [`expansion`], [`program`], [`recovery`] ← [`definition`] ← [`account`], [`diagnosis`],
+//! [`directories`], [`pinning`], [`release`] ← [`attempt`], [`copied_environments`], [`history`], [`link_warnings`], [`template`] ←
+//! [`interpreters`], [`legacy`] ← [`cleanup`], [`installed`], [`startup`] ← [`turn`] ← [`one_off`], [`repair`], [`settings`] ←
+//! [`backend`] ← [`rollback`] ← [`app`].
 //! The [`driver`] has the sequence of a deployment, and [`backend`] is its back end.
 
 mod account;
@@ -14,6 +15,7 @@ pub mod app;
 mod attempt;
 mod backend;
 mod cleanup;
+mod copied_environments;
 mod definition;
 mod diagnosis;
 mod directories;
@@ -32,6 +34,7 @@ mod names;
 mod one_off;
 mod pinning;
 mod program;
+mod python;
 pub mod recovery;
 mod release;
 pub mod repair;
