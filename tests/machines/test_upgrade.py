@@ -5,10 +5,12 @@ import shlex
 import shutil
 from typing import NamedTuple
 
-from lab import HERE, HOST, eventually, run
+import pytest
+from lab import HERE, HOST, Lab, eventually, run
 from test_app import COMMAND, SECRET, deploy, programs, runs, serves, status, upload
 from test_getting_started import QUICK_ROLLOUTS
-from test_habits import ROLLBACK, THROUGH_THE_LINK, deploy_link, runs_the_files_of, switch_link
+from test_habits import CURRENT, ROLLBACK, THROUGH_THE_LINK, deploy_link, runs_the_files_of, switch_link, values
+from test_links import WITH_RUNTIME, install_launcher
 
 CONTROL = "Package: kenger\nVersion: {0}.0-1\nArchitecture: all\nMaintainer: none\nDescription: release {0}\n"
 
@@ -80,6 +82,39 @@ def test_links_and_stops_of_release_0_10(lab, monkeypatch):
     switch_link(machine, "v5")
     machine.sh("kenger app start shop")
     runs_the_files_of(machine, "v5")
+
+
+@pytest.mark.parametrize("release", [RELEASE_0_10, LATEST_RELEASE], ids=lambda release: release.number)
+def test_a_program_that_a_release_has_resolved(lab: Lab, monkeypatch: pytest.MonkeyPatch, release: Release) -> None:
+    machine = old_machine(lab, monkeypatch, release)
+    install_launcher(machine, "/opt/20", "/opt/runtime")
+    machine.sh("mkdir -p /srv/shop/shared")
+    for version in ("v1", "v2"):
+        machine.sh(f"ln -s ../shared {upload(machine, version)}/storage")
+    switch_link(machine, "v1")
+    machine.sh(WITH_RUNTIME.replace("--dir", f"-e UPLOADS={CURRENT}/storage --dir"))
+    deploy_link(machine, "v2")
+
+    machine.install()
+    install_launcher(machine, "/opt/22", "/opt/runtime")
+    machine.sh("kenger app restart shop")
+    assert (lab.get(machine), values(machine, "UPLOADS")) == ("v2-20", ["/srv/shop/shared"])
+    machine.sh(ROLLBACK)
+    serves(machine, "v1-20")
+    deploy(machine, "v3", "--now")
+    serves(machine, "v3-20")
+
+    # As the upgrade guide says, the command is given once more.
+    deploy(machine, "v4", "--now -- /opt/runtime/bin/launch")
+    install_launcher(machine, "/opt/24", "/opt/runtime")
+    deploy(machine, "v5", "--now")
+    serves(machine, "v5-24")
+
+    # The release reads the new records.
+    machine.copy(os.environ["OLD_DEB"], "/var/tmp/old.deb")
+    machine.sh("dpkg --install /var/tmp/old.deb; kenger app restart shop")
+    machine.sh(f"{ROLLBACK} --version v4")
+    serves(machine, "v4-22")
 
 
 def test_applications_of_the_latest_release(lab, monkeypatch):
