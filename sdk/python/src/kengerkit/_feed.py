@@ -71,8 +71,9 @@ class Feed:
             headers["Last-Event-ID"] = str(self._revision)
 
         # Members that are off must not use up the time until the view falls back.
-        is_new = self._revision is None
-        with self._http.stream(self._path, self._params, headers, IDLE_TIMEOUT, concurrently=is_new) as self._response:
+        asks_all = self._revision is None and _servers.can_connect_in_threads()
+        stream = self._http.stream(self._path, self._params, headers, IDLE_TIMEOUT, concurrently=asks_all)
+        with stream as self._response:
             index = 0
             try:
                 for index, (name, event) in enumerate(parse_events(self._response.iter_content(None))):
@@ -93,8 +94,8 @@ class Feed:
         params = {**self._params, "consistency": "stale"} if is_stale else self._params
         headers = {CLUSTER_HEADER: self._cluster} if self._cluster else {}
 
-        has_threads = not _servers.forbids_threads()
-        stream = self._http.stream(self._path, params, headers, timeout, deadline=deadline, concurrently=has_threads)
+        asks_all = _servers.can_connect_in_threads()
+        stream = self._http.stream(self._path, params, headers, timeout, deadline=deadline, concurrently=asks_all)
         with stream as response:
             for name, event in parse_events(response.iter_content(None)):
                 cluster = self._check_cluster(event)

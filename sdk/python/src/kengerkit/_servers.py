@@ -7,6 +7,7 @@ import importlib
 import logging
 import multiprocessing
 import signal
+import socket
 import ssl
 import sys
 import threading
@@ -52,6 +53,11 @@ def forbids_threads() -> bool:
 def is_monkey_patched() -> bool:
     """gevent and eventlet replace threads with greenlets."""
     return threading.get_ident.__module__ != "_thread"
+
+
+def can_connect_in_threads() -> bool:
+    """Not if gevent has patched only the sockets, as for grequests. Each then works only in its own thread."""
+    return not forbids_threads() and (is_monkey_patched() or not socket.socket.__module__.startswith("gevent."))
 
 
 def runs_event_loop() -> bool:

@@ -106,3 +106,27 @@ def test_eventlet_serves_and_saves_although_gevent_is_imported(tmp_path, cache_f
         store(cluster, 2222)
         eventually(lambda: [b"2222" in path.read_bytes() for path in saved(cache_folder)], [True, True], LIMIT)
         assert [ask() for _ in range(10)] == [[2222, 2222]] * 10
+
+
+GREQUESTS = """
+from gevent import monkey
+monkey.patch_all(thread=False, select=False)
+import time, kengerkit
+
+view = kengerkit.KengerClient.from_env().config.watch("shop.").wait()
+print(view.get("shop.port"), flush=True)
+while view.get("shop.port") == 1:
+    time.sleep(0.01)
+print(view.get("shop.port"), view.error)
+"""
+
+
+def test_a_view_works_if_gevent_has_patched_only_the_sockets(tmp_path):
+    with Cluster(tmp_path, size=1) as cluster:
+        store(cluster, 1)
+        environment = {**os.environ, "KENGER_ENDPOINTS": f"{cluster.api},127.0.0.1:1", "KENGER_TOKEN": TOKEN}
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        program = cluster.spawn("program", sys.executable, "-c", GREQUESTS, env=environment, **pipes)
+        assert program.stdout.readline() == b"1\n"
+        store(cluster, 2)
+        assert program.communicate(timeout=LIMIT)[0] == b"2 None\n"
