@@ -144,9 +144,10 @@ def test_a_new_view_asks_only_the_first_member_if_that_responds(registry, monkey
         assert registry.authorizations == []
 
 
-def test_a_new_view_waits_for_a_slow_member_if_the_others_fail(registry, monkeypatch):
+@pytest.mark.parametrize("failure", [error(503, "no_leader"), error(404, "not_found"), error(401, "unauthenticated")])
+def test_a_new_view_waits_for_a_slow_member_if_the_others_fail(registry, monkeypatch, failure):
     monkeypatch.setattr(http, "PATIENCE_MIN", TIMEOUT)
-    registry.answers["watch"] = error(503, "no_leader")
+    registry.answers["watch"] = failure
     with (
         scripted(SLOW, FEED + b"\r\n", SNAPSHOT, TIMEOUT) as (first, seen),
         KengerClient([first, registry.url, f"127.0.0.1:{free_port()}"], TOKEN).config.watch() as view,

@@ -11,7 +11,7 @@ from ._forks import new_thread
 T = TypeVar("T")
 
 #: Seconds before the rivals start. A healthy member needs less, so that an ordinary start costs only one request.
-HEAD_START = 0.1
+HEAD_START = 0.25
 
 
 def race(main: Callable[[], T], rivals: Sequence[Callable[[], T]], discard: Callable[[T], None]) -> T:

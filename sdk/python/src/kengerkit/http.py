@@ -174,7 +174,8 @@ class HttpClient:
             rival.members = [member]
             rival.base_url = member
             _, response = rival._open(path, min(timeout, self._patience), request)
-            if not _is_final(response, is_stream=True):
+            # A rejection may come from an outdated address late in the list.
+            if not (response.ok and _is_final(response, is_stream=True)):
                 _drop(response)
                 raise ServerError(f"{member} has responded with {response.status_code}")
             return member, response
