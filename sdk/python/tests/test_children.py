@@ -202,6 +202,24 @@ def test_a_fork_does_not_wait_for_a_member_that_hangs(cluster):
     assert run_code(cluster.urls[0], code) == "True"
 
 
+def test_no_fork_waits_for_the_retries_of_an_older_view():
+    code = f"""
+        import kengerkit
+        silent = socket.create_server(("127.0.0.1", 0))
+        view = KengerClient(f"https://127.0.0.1:{{silent.getsockname()[1]}}").config.watch(key)
+        time.sleep(kengerkit._forks.DELAY_MAX)
+
+        kengerkit._forks.LOOK_INTERVAL = {10 * LIMIT}
+        kengerkit._forks._ended_at = type("Forgetful", (dict,), {{"__setitem__": lambda *_: None}})()
+        kengerkit._forks.log.disabled = True
+        for _ in range(4):
+            connection, _ = silent.accept()
+            in_child(lambda: print("forked"))
+        os._exit(0)
+    """
+    assert run_code("127.0.0.1:1", code).split() == ["forked"] * 4
+
+
 def test_a_fork_waits_for_a_log_line_of_our_threads():
     code = f"""
         import logging, kengerkit

@@ -16,7 +16,7 @@ from . import _servers
 from ._children import Caller, find_caller, is_helper_fork
 from ._failures import is_denial
 from ._feed import Json
-from ._forks import new_thread
+from ._forks import new_thread, note_new_view
 from ._listeners import listens_here
 from ._replica import Replica
 from ._saver import Saver
@@ -133,6 +133,7 @@ class Follower(Generic[State]):
     def _start_threads(self) -> None:
         self._next_poll = math.inf
         self._replica.start_over()
+        note_new_view()
 
         saver = Saver(self._replica.cache, self._replica.subject)
         saver.start()

@@ -1,10 +1,15 @@
 """Delays a fork while another thread may hold a lock that the child would inherit, and wait for in vain.
 
-OpenSSL takes such locks while it connects, and when a thread ends. So do the resolver and the buffer of a log stream.
+OpenSSL takes such locks while it connects, and when a thread ends. So does the buffer of a log stream.
+
+A fork hook stops an event loop, and swallows the exceptions of signal handlers. So no fork waits for the network,
+except right after the start of a view, when a handshake is likely.
 """
 
+import atexit
 import contextlib
 import logging
+import math
 import os
 import threading
 import time
@@ -15,25 +20,35 @@ from ._servers import is_monkey_patched
 
 log = logging.getLogger("kengerkit")
 
-#: Seconds after which a request delays no fork any longer. It is then waiting for its member.
+#: Maximum number of seconds that a fork waits.
 DELAY_MAX = 1.0
 LOOK_INTERVAL = 0.001
 
 #: Held during a fork, so that no section begins and no thread ends. A signal handler may take it again.
 _gate = threading.RLock()
-#: The thread of each call of `delay_forks`, and when it began.
+#: The thread of each call of `_delay_forks`, and the time from which it counts.
 _sections: dict[object, tuple[int, float]] = {}
+_view_started_at = -math.inf
 #: When the code of a thread has ended, by the kernel's id.
 _ended_at: dict[int, float] = {}
 
 
+def note_new_view() -> None:
+    global _view_started_at
+    _view_started_at = time.monotonic()
+
+
+def tls_request() -> contextlib.AbstractContextManager[None]:
+    return _delay_forks(_view_started_at) if _is_recent(_view_started_at) else contextlib.nullcontext()
+
+
 @contextlib.contextmanager
-def delay_forks() -> Iterator[None]:
+def _delay_forks(since: float) -> Iterator[None]:
     key = object()
     # Greenlets do not switch while they hold such a lock.
     if not is_monkey_patched():
         with _between_forks():
-            _sections[key] = threading.get_ident(), time.monotonic()
+            _sections[key] = threading.get_ident(), since
     try:
         yield
     finally:
@@ -68,7 +83,7 @@ def _between_forks() -> Iterator[None]:
 
 
 def _handle_record(record: logging.LogRecord) -> None:
-    with delay_forks():
+    with _delay_forks(time.monotonic()):
         type(log).handle(log, record)
 
 
@@ -91,6 +106,13 @@ def _may_hold_locks() -> bool:
 
 def _before_fork() -> None:
     _gate.acquire()
+    while _may_hold_locks():
+        time.sleep(LOOK_INTERVAL)
+
+
+@atexit.register
+def _before_exit() -> None:
+    """OpenSSL frees its tables at the exit, also under a handshake with a member that was not needed."""
     while _may_hold_locks():
         time.sleep(LOOK_INTERVAL)
 

@@ -20,7 +20,7 @@ from urllib3.exceptions import NewConnectionError
 from . import _failures, _settings
 from ._children import never_close
 from ._credentials import Credentials, FilePath, Pins
-from ._forks import delay_forks
+from ._forks import tls_request
 from ._race import race
 from ._tls import HEALTH_PATH, NotSentError, TlsAdapter
 from .exceptions import AuthenticationError, KengerKitError, NotFoundError, ServerError, TrustError, ValidationError
@@ -70,7 +70,7 @@ class _Session(requests.Session):
         # A proxy would see the token, and connect to its own machine.
         if requests.utils.select_proxy(url, options.get("proxies")) and _is_loopback(urlsplit(url).hostname or ""):
             options["proxies"] = {}
-        with delay_forks():
+        with tls_request() if _is_https(url) else contextlib.nullcontext():
             return super().send(request, **options)
 
 
