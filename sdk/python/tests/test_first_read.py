@@ -10,11 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
-from conftest import LIMIT, TOKEN
+from conftest import LIMIT, TOKEN, error
 from launcher import Cluster, eventually
 from outages import failing, saved, store
 
-from kengerkit import KengerClient, _fallback, _follower, _replica
+from kengerkit import KengerClient, ServerError, _fallback, _follower, _replica
 
 JOB = f"""
 import kengerkit
@@ -82,14 +82,33 @@ def test_concurrent_reads_all_wait_and_no_callback_gets_the_saved_state(member, 
     assert warnings(caplog) == []
 
 
-def test_a_read_outlasts_a_short_failure(member, patient, caplog):
+def test_a_read_outlasts_an_election(member, registry, patient, caplog):
+    registry.answers["watch"] = error(503, "no_leader")
+    config = KengerClient([*member.urls, registry.url], TOKEN).config
+    with config.watch("shop."):
+        eventually(lambda: len(saved(member.directory)), 2)
+    store(member, 3)
+
     with ThreadPoolExecutor() as pool:
         with failing(member, [0], signal.SIGKILL):
-            view = member.enter_context(watch(member))
+            view = member.enter_context(closing(config.watch("shop.")))
             read = pool.submit(view.get, "shop.port")
-            eventually(lambda: isinstance(view.error, OSError) and not isinstance(view.error, TimeoutError))
-        assert read.result() == 2
+            eventually(lambda: isinstance(view.error, ServerError))
+        assert read.result() == 3
     assert warnings(caplog) == []
+
+
+def test_a_read_does_not_wait_for_members_that_refuse_connections(member, patient, caplog):
+    member.kill_member(0)
+    with watch(member) as view:
+        assert view.get("shop.port") == 1
+    assert len(warnings(caplog)) == 1
+
+
+def test_the_waits_of_several_views_do_not_add_up(member):
+    with frozen(member), watch(member) as first, watch(member) as second:
+        assert first.get("shop.port") == 1
+        assert second._replica.fallback.read_deadline() <= time.monotonic()
 
 
 def test_a_new_registry_at_the_same_address_is_read_although_a_view_follows_the_old_one(

@@ -70,9 +70,9 @@ class Fallback(Generic[State]):
         return newest is not None and newest.source is Source.FILE and not (self._has_warned or self._is_outage())
 
     def read_deadline(self) -> float:
-        """All reads share one wait. It begins with this call, because greenlets do not run while a program loads."""
+        """The wait begins with the first read, because greenlets do not run while a program loads."""
         if self._read_deadline is None:
-            self._read_deadline = time.monotonic() + READ_PATIENCE
+            self._read_deadline = self._cache.begin_read_wait() + READ_PATIENCE
         return self._read_deadline
 
     def read(self) -> Optional[Snapshot[State]]:

@@ -12,6 +12,8 @@ import time
 from functools import partial
 from typing import Any, Callable, Generic, Optional
 
+import requests
+
 from . import _servers
 from ._children import Caller, find_caller, is_helper_fork
 from ._failures import is_denial
@@ -107,9 +109,15 @@ class Follower(Generic[State]):
     def _delay_read(self) -> None:
         replica = self._replica
         fallback = replica.fallback
+
+        def is_pointless() -> bool:
+            # A member that responds without a leader may soon have one.
+            is_down = isinstance(replica.failure, requests.ConnectionError)
+            return is_down or replica.rejection is not None or replica.is_closed
+
         # Without a thread, the poll has waited already.
         if self._next_poll == math.inf and fallback.should_delay_read() and not _servers.runs_event_loop():
-            self._wait_for_current(fallback.read_deadline(), lambda: replica.rejection or replica.is_closed)
+            self._wait_for_current(fallback.read_deadline(), is_pointless)
 
     def _wait_for_current(self, deadline: float, gives_up: Callable[[], object]) -> None:
         woken = threading.Event()

@@ -54,7 +54,7 @@ class ConfigWatch(Watch[_State, ConfigUpdate]):
 
         A key that the token does not cover reads as missing, too. That is logged once.
 
-        Only a process's first read may block, to avoid a saved or inherited state.
+        Only a view's first read in each process may block, to avoid a saved or inherited state.
         """
         if (state := self._follower.state) is None:
             return default

@@ -57,7 +57,7 @@ class Discovery(Watch[_View, list[Node]]):
         Draining nodes, offline nodes and held versions are fallbacks, in this order. `exclude` is for a retry after a
         failed connection. Raises NoNodeError if no node is left. A version that was rolled back is never picked.
 
-        Only a process's first read may block, to avoid a saved or inherited state.
+        Only a view's first read in each process may block, to avoid a saved or inherited state.
         """
         view = self._follower.state
         if view is None:
