@@ -1,31 +1,28 @@
 //! Finds the processes that get a stop signal in place of npm.
 //!
-//! npm 9.9 and 10.2 catch the signal and drop it, and other versions forward it. So that a server gets exactly one with all of
-//! them, npm gets none while it runs a script.
+//! npm 9.9 and 10.2 catch the signal and drop it, and other versions forward it to their script. So that all versions behave
+//! alike, a signal that is meant for npm goes to its script instead. npm exits with the script.
 
-use nix::sys::signal::Signal;
+use super::tree::{Descendant, children};
 
-use super::tree::{Descendant, ancestors};
+/// These start one command, forward signals to it, and exit with it. Any other program above npm may be a supervisor, such as
+/// pm2, which has its own way to stop a server and restarts one that exits.
+const THIN_WRAPPERS: [&str; 6] = ["cross-env", "dotenv", "env-cmd", "timeout", "tini", "dumb-init"];
 
-/// Returns the outermost servers or workers that an npm has started. If one npm has started another, the inner one counts.
-pub(super) fn servers(tree: &[Descendant]) -> Vec<&Descendant> {
-    let npms = tree.iter().filter(|process| process.serves && process.is_npm());
-    let above_npm: Vec<_> = npms.flat_map(|npm| ancestors(tree, npm)).map(|process| process.id).collect();
-
-    // A shell with a trap stops its server itself.
-    let is_skipped =
-        |process: &&Descendant| process.is_npm() || (process.is_shell() && !process.catches(Signal::SIGTERM));
-    tree.iter()
-        .filter(|process| process.serves && !is_skipped(process) && !above_npm.contains(&process.id))
-        .filter(|process| ancestors(tree, process).take_while(is_skipped).any(Descendant::is_npm))
-        .collect()
+/// Returns whether the process is an npm that runs a script, or a thin wrapper around one.
+pub(super) fn is_bypassed(tree: &[Descendant], process: &Descendant) -> bool {
+    if process.is_npm() {
+        return children(tree, process).next().is_some();
+    }
+    children(tree, process).any(|child| is_bypassed(tree, child))
+        && process.command_name().is_some_and(|name| THIN_WRAPPERS.contains(&name.as_str()))
 }
 
-/// Returns the process itself, or the script that it runs if it is npm.
+/// Returns the process itself, or npm's script if the process [is bypassed](is_bypassed).
 pub(super) fn recipients<'a>(tree: &'a [Descendant], process: &'a Descendant) -> Vec<&'a Descendant> {
-    let is_script = |child: &&Descendant| {
-        process.is_npm() && child.parent.is_some_and(|parent| tree[parent].id == process.id)
-    };
-    let scripts: Vec<_> = tree.iter().filter(is_script).flat_map(|script| recipients(tree, script)).collect();
-    if scripts.is_empty() { vec![process] } else { scripts }
+    if is_bypassed(tree, process) {
+        children(tree, process).flat_map(|child| recipients(tree, child)).collect()
+    } else {
+        vec![process]
+    }
 }

@@ -5,9 +5,9 @@
 //! exits without forwarding. So the program is signalled first, and any other process only when its parent has failed to
 //! stop it. The kernel does not tell whether a process has received a signal; a closed port is the evidence.
 //!
-//! Behind [`npm`], the order is reversed: the server is signalled first, and its wrappers once it has exited.
+//! A signal for [`npm`] goes to its script.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill, killpg};
@@ -15,7 +15,7 @@ use nix::unistd::Pid;
 use tokio::time::Instant;
 
 use super::npm;
-use super::tree::{Descendant, ProcessId, ancestors};
+use super::tree::{Descendant, ProcessId};
 
 /// Interval between calls of [`Shutdown::advance`]. No event reports that a process was orphaned.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -29,22 +29,11 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct Shutdown {
     processes: HashMap<ProcessId, Progress>,
     kill_at: Option<Instant>,
-    deferred: Option<Deferred>,
-}
-
-/// The signal of the wrappers, while servers behind npm shut down.
-struct Deferred {
-    signal: Signal,
-    servers: HashSet<ProcessId>,
-    servers_exited_at: Option<Instant>,
 }
 
 struct Progress {
     /// Whether the process or a descendant has listened on the port since the shutdown began.
     is_server: bool,
-    /// Whether a server below it was signalled directly. The closed port then says nothing about this process, and it might
-    /// forward a second signal to that server.
-    is_bypassed: bool,
     delay: Duration,
     abandoned_at: Option<Instant>,
     is_signalled: bool,
@@ -52,7 +41,7 @@ struct Progress {
 
 impl Progress {
     fn new(process: &Descendant, delay: Duration) -> Self {
-        Self { is_server: process.serves, is_bypassed: false, delay, abandoned_at: None, is_signalled: false }
+        Self { is_server: process.serves, delay, abandoned_at: None, is_signalled: false }
     }
 }
 
@@ -74,84 +63,26 @@ impl Shutdown {
         let mut shutdown = Self {
             processes: tree.iter().map(progress).collect(),
             kill_at: timeout.map(|timeout| Instant::now() + timeout),
-            deferred: None,
         };
 
-        let servers = npm::servers(tree);
-        if servers.is_empty() {
-            shutdown.stop_program(tree, program, signal);
-        } else {
-            shutdown.stop_behind_npm(tree, &servers, program, signal);
-        }
+        shutdown.stop_program(tree, program, signal);
         shutdown
     }
 
     fn stop_program(&mut self, tree: &[Descendant], program: Option<Pid>, signal: Signal) {
         let Some(pid) = program else { return };
-        match tree.iter().find(|process| process.id.pid == pid && process.is_npm()) {
-            Some(npm) if signal != Signal::SIGINT => self.send_once(tree, npm, signal),
-            _ => signal_program(pid, signal),
-        }
-    }
-
-    fn stop_behind_npm(
-        &mut self,
-        tree: &[Descendant],
-        servers: &[&Descendant],
-        program: Option<Pid>,
-        signal: Signal,
-    ) {
-        let wrappers: Vec<_> = servers.iter().flat_map(|server| ancestors(tree, server)).collect();
-        let deferred = Deferred {
-            signal,
-            servers: servers.iter().map(|server| server.id).collect(),
-            servers_exited_at: None,
+        let is_bypassed = |process: &&Descendant| npm::is_bypassed(tree, process);
+        let Some(bypassed) = tree.iter().filter(|process| process.id.pid == pid).find(is_bypassed) else {
+            return signal_program(pid, signal);
         };
 
-        for wrapper in &wrappers {
-            self.progress(wrapper).is_bypassed = true;
-        }
-
-        // A program without a handler forwards nothing. If it is a shell, it must not go on to its next command.
-        let is_plain_program = |wrapper: &&Descendant| {
-            Some(wrapper.id.pid) == program && !wrapper.catches(signal) && !wrapper.is_npm()
-        };
-        if signal == Signal::SIGTERM && wrappers.iter().any(is_plain_program) {
-            self.stop_program(tree, program, signal);
-        }
-        // A server below a shell has the same time as without npm, where that shell exits at the signal.
-        if wrappers.iter().any(|wrapper| wrapper.is_shell()) {
-            self.kill_at.get_or_insert_with(|| Instant::now() + KILL_TIMEOUT);
-        }
-
-        for server in servers {
-            // A background job ignores SIGINT.
-            self.send_once(tree, server, if server.ignores(signal) { Signal::SIGTERM } else { signal });
-        }
         if signal == Signal::SIGINT {
-            // As without npm, it also reaches the rest of the process group.
-            let is_below_server = |process: &&Descendant| {
-                ancestors(tree, process).any(|ancestor| deferred.servers.contains(&ancestor.id))
-            };
-            let group = tree.iter().filter(|process| Some(process.group()) == program);
-            group.filter(is_below_server).for_each(|process| send(process, signal));
+            // As without npm, it reaches the whole process group. An npm would forward a second one.
+            let group = tree.iter().filter(|process| process.group() == pid);
+            group.filter(|process| !is_bypassed(process)).for_each(|process| send(process, signal));
+        } else {
+            self.send_once(tree, bypassed, signal);
         }
-        self.deferred = Some(deferred);
-    }
-
-    /// Signals the program if it outlives the servers behind npm. Usually it exits on its own, with their exit code.
-    fn send_deferred(&mut self, tree: &[Descendant], program: Option<Pid>) {
-        let is_due = |deferred: &mut Deferred| {
-            tree.iter().all(|process| !deferred.servers.contains(&process.id))
-                && deferred.servers_exited_at.get_or_insert_with(Instant::now).elapsed() >= SETTLE_DELAY
-        };
-        if let Some(deferred) = self.deferred.take_if(is_due) {
-            self.stop_program(tree, program, deferred.signal);
-        }
-    }
-
-    fn is_deferred(&mut self, process: &Descendant) -> bool {
-        self.deferred.is_some() && self.progress(process).is_bypassed
     }
 
     fn progress(&mut self, process: &Descendant) -> &mut Progress {
@@ -177,8 +108,6 @@ impl Shutdown {
             return true;
         }
 
-        self.send_deferred(tree, program);
-
         let mut is_serving = program.is_some();
         for process in tree {
             let progress = self.progress(process);
@@ -187,16 +116,11 @@ impl Shutdown {
         }
 
         for process in tree.iter().filter(|process| Some(process.id.pid) != program) {
-            if self.is_deferred(process) {
-                continue;
-            }
-
             let progress = self.progress(process);
-            let serves = process.serves || progress.is_bypassed;
             // A server that has closed its port is shutting down. It may need the other processes, such as a log pipe or a
             // database proxy, until it exits.
-            let must_stop = if progress.is_server { serves } else { !is_serving };
-            if progress.is_signalled || !must_stop || !is_abandoned(process, tree, serves) {
+            let must_stop = if progress.is_server { process.serves } else { !is_serving };
+            if progress.is_signalled || !must_stop || !is_abandoned(process, tree) {
                 continue;
             }
             if progress.abandoned_at.get_or_insert_with(Instant::now).elapsed() >= progress.delay {
@@ -217,13 +141,9 @@ impl Shutdown {
         for orphan in
             tree.iter().filter(|process| process.parent.is_none() && Some(process.id.pid) != program)
         {
-            if !self.is_deferred(orphan) {
-                self.send_once(tree, orphan, signal);
-            }
+            self.send_once(tree, orphan, signal);
         }
-        if self.deferred.is_none() {
-            self.stop_program(tree, program, signal);
-        }
+        self.stop_program(tree, program, signal);
     }
 }
 
@@ -236,13 +156,13 @@ pub(super) fn signal_program(pid: Pid, signal: Signal) {
 }
 
 /// Returns whether the process has no parent that would stop it.
-fn is_abandoned(process: &Descendant, tree: &[Descendant], serves: bool) -> bool {
+fn is_abandoned(process: &Descendant, tree: &[Descendant]) -> bool {
     let Some(parent) = process.parent.map(|parent| &tree[parent]) else { return true };
     // A shell defers its trap until the foreground command has exited. Background jobs start with SIGINT ignored
     // (POSIX.1-2017, Shell Command Language, 2.11).
     let defers_trap =
         || parent.catches(Signal::SIGTERM) && !process.ignores(Signal::SIGINT) && parent.is_shell();
-    serves && (parent.ignores(Signal::SIGTERM) || defers_trap())
+    process.serves && (parent.ignores(Signal::SIGTERM) || defers_trap())
 }
 
 fn send(process: &Descendant, signal: Signal) {

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::iter::successors;
+use std::path::Path;
 
 use kenger_types::Port;
 use nix::sys::signal::Signal;
@@ -37,6 +38,13 @@ pub(super) struct Descendant {
 impl Descendant {
     pub(super) fn name(&self) -> &str {
         &self.stat.comm
+    }
+
+    /// Returns the name of the executable, or of the script if that is Node, without an extension.
+    pub(super) fn command_name(&self) -> Option<String> {
+        let words = Process::new(self.stat.pid).and_then(|process| process.cmdline()).ok()?;
+        let mut names = words.iter().filter_map(|word| Path::new(word).file_stem()?.to_str());
+        names.find(|name| *name != "node").map(str::to_owned)
     }
 
     pub(super) fn group(&self) -> Pid {
@@ -118,11 +126,15 @@ impl Tree {
     }
 }
 
-/// Returns the parent first.
-pub(super) fn ancestors<'a>(
+pub(super) fn children<'a>(
     tree: &'a [Descendant],
     process: &Descendant,
 ) -> impl Iterator<Item = &'a Descendant> {
+    tree.iter().filter(|child| child.parent.is_some_and(|parent| tree[parent].id == process.id))
+}
+
+/// Returns the parent first.
+fn ancestors<'a>(tree: &'a [Descendant], process: &Descendant) -> impl Iterator<Item = &'a Descendant> {
     successors(process.parent, |parent| tree[*parent].parent).map(|index| &tree[index])
 }
 

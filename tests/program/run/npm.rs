@@ -30,6 +30,26 @@ process.on('SIGTERM', () => {
 });
 ";
 
+/// Runs its arguments as cross-env does.
+const FORWARDER: &str = "
+const child = require('child_process').spawn(process.argv[2], process.argv.slice(3), { stdio: 'inherit' });
+process.on('SIGTERM', () => child.kill());
+child.on('exit', code => process.exit(code ?? 1));
+";
+
+/// Stops npm's process group with SIGINT, as pm2 does.
+const SUPERVISOR: &str = "
+const child = require('child_process').spawn('npm', ['start'], { stdio: 'inherit', detached: true });
+process.on('SIGTERM', () => process.kill(-child.pid, 'SIGINT'));
+";
+
+/// Closes its port at the signal, and runs until the file `stopped` exists.
+const LINGERS: &str = "
+const server = require('net').createServer().listen(process.argv[2], '127.0.0.1', () => console.log('server listens'));
+process.on('SIGTERM', () => server.close());
+setInterval(() => require('fs').existsSync('stopped') && process.exit(), 50);
+";
+
 /// Returns the directory with the program `npm` of this version.
 fn install(version: &str) -> Result<PathBuf, String> {
     let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("npm-{version}"));
@@ -102,44 +122,92 @@ fn a_server_receives_sigint_once() {
 }
 
 #[test]
-fn a_handler_for_one_signal_completes_whatever_has_started_npm() {
+fn a_handler_for_one_signal_completes_behind_a_thin_wrapper() {
     let wrappers = [
         "exec npm start",
+        "cd . && npm start; true",
         "while true; do npm start; done",
-        "trap 'kill $!' TERM; npm start & wait; wait",
+        "exec node cross-env.js npm start",
         "exec timeout --foreground 600 npm start",
     ];
+    with_each_npm("a_handler_for_one_signal_completes_behind_a_thin_wrapper", &wrappers, |path, wrapper| {
+        let service = Service::new();
+        fs::write(service.directory.path().join("once.js"), ONCE).unwrap();
+        fs::write(service.directory.path().join("cross-env.js"), FORWARDER).unwrap();
+        let script = format!("exec node once.js {}", service.port);
+        let mut running =
+            Running::start(with_package(run(&service, &["sh", "-c", wrapper]), &service, path, &script));
+
+        running.line("server listens");
+        running.signal(Signal::SIGTERM);
+        running.line("server exits");
+        assert_eq!(running.exit_code(), Some(if wrapper.starts_with("exec") { 0 } else { 143 }));
+    });
+}
+
+#[test]
+fn a_supervisor_above_npm_stops_the_server_in_its_own_way() {
+    let supervisors = ["exec node supervisor.js"];
     with_each_npm(
-        "a_handler_for_one_signal_completes_whatever_has_started_npm",
-        &wrappers,
-        |path, wrapper| {
+        "a_supervisor_above_npm_stops_the_server_in_its_own_way",
+        &supervisors,
+        |path, supervisor| {
             let service = Service::new();
-            fs::write(service.directory.path().join("once.js"), ONCE).unwrap();
-            let script = format!("exec node once.js {}", service.port);
-            let mut running =
-                Running::start(with_package(run(&service, &["sh", "-c", wrapper]), &service, path, &script));
+            fs::write(service.directory.path().join("supervisor.js"), SUPERVISOR).unwrap();
+            let command =
+                with_package(run(&service, &["sh", "-c", supervisor]), &service, path, "$SERVER && true");
+            let mut running = Running::start(command);
 
             running.line("server listens");
             running.signal(Signal::SIGTERM);
-            running.line("server exits");
-            assert_eq!(running.exit_code(), Some(if wrapper.starts_with("while") { 143 } else { 0 }));
+            assert_eq!(running.line("server exits"), "server exits after SIGINT");
+            assert_eq!(running.exit_code(), Some(0));
         },
     );
 }
 
 #[test]
-fn a_wrapper_between_two_npms_is_stopped_after_the_server() {
-    // As concurrently does, it has more to stop than the server.
-    let scripts = ["sh -c 'trap \"echo wrapper stops; exit\" TERM; npm run serve & sleep 600 & wait'; true"];
-    with_each_npm("a_wrapper_between_two_npms_is_stopped_after_the_server", &scripts, |path, script| {
+fn a_trap_above_npm_runs() {
+    let wrappers = ["trap 'kill $!; exit 7' TERM; npm start & wait"];
+    with_each_npm("a_trap_above_npm_runs", &wrappers, |path, wrapper| {
         let service = Service::new();
-        let mut running =
-            Running::start(with_package(run(&service, &["npm", "start"]), &service, path, script));
+        let command = with_package(run(&service, &["sh", "-c", wrapper]), &service, path, "$SERVER && true");
+        let mut running = Running::start(command);
+
         running.line("server listens");
         running.signal(Signal::SIGTERM);
         assert_eq!(running.line("server exits"), "server exits after SIGTERM");
+        assert_eq!(running.exit_code(), Some(7));
+    });
+}
+
+#[test]
+fn a_wrapper_between_two_npms_does_not_wait_for_the_server() {
+    // As concurrently does, it has more to stop than the server.
+    let scripts = ["sh -c 'trap \"echo wrapper stops; exit\" TERM; npm run serve & wait'; true"];
+    with_each_npm("a_wrapper_between_two_npms_does_not_wait_for_the_server", &scripts, |path, script| {
+        let service = Service::new();
+        fs::write(service.directory.path().join("lingers.js"), LINGERS).unwrap();
+        let mut command = with_package(run(&service, &["npm", "start"]), &service, path, script);
+        command.env("SERVER", format!("node lingers.js {}", service.port));
+        let mut running = Running::start(command);
+
+        running.line("server listens");
+        running.signal(Signal::SIGTERM);
         running.line("wrapper stops");
-        running.exit_code();
+        service.create("stopped");
+        assert_eq!(running.exit_code(), Some(143));
+    });
+}
+
+#[test]
+fn a_script_does_not_go_on_to_its_next_command() {
+    let scripts = ["$SERVER && touch next", "while true; do $SERVER; touch next; done"];
+    with_each_npm("a_script_does_not_go_on_to_its_next_command", &scripts, |path, script| {
+        let service = Service::new();
+        let command = with_package(run(&service, &["npm", "start"]), &service, path, script);
+        assert_graceful_stop(command, Signal::SIGTERM, Signal::SIGTERM);
+        assert!(!service.directory.path().join("next").exists());
     });
 }
 
@@ -174,7 +242,7 @@ fn a_worker_receives_sigterm_once_and_its_job_none() {
         running.line("working");
         running.signal(Signal::SIGTERM);
         assert_eq!(running.line("finished"), "finished with 0 after 1 signal");
-        assert_eq!(running.exit_code(), Some(0));
+        assert_eq!(running.exit_code(), Some(if script.starts_with("exec") { 0 } else { 143 }));
     });
 }
 
