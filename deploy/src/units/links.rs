@@ -128,18 +128,17 @@ impl Link {
     /// If a path leads through this link and then through one of the release to a directory outside, as Capistrano's `storage` does,
     /// returns it with the target of the second link. That outlasts the release.
     pub(super) fn shared_directory(&self, text: &str) -> Option<String> {
-        let rest = text.strip_prefix(&self.path)?.strip_prefix('/')?;
-        let pinned = self.target.join(rest);
-        // What does not exist may also be a list or a pattern.
-        let is_directory =
-            pinned.is_dir() || !(pinned.exists() || rest.contains(|char| is_delimiter(char) || char == '*'));
-        if !is_directory || rest.starts_with('/') || rest.split('/').any(|name| name == "..") {
+        let rest = text.strip_prefix(&self.path)?.strip_prefix('/')?.trim_start_matches('/');
+        let is_list = rest.contains(':') || rest.contains(&self.path);
+        if is_list || rest.split('/').any(|name| name == "..") {
             return None;
         }
 
         let ends = rest.match_indices('/').map(|(end, _)| end).chain([rest.len()]);
         ends.map(|end| rest.split_at(end)).find_map(|(link, below)| {
-            Some(format!("{}{below}", self.outside_target(&self.target.join(link))?.to_str()?))
+            // A link to a file may have to keep its place, as a virtual environment's Python does.
+            let link = Some(self.target.join(link)).filter(|link| link.is_dir())?;
+            Some(format!("{}{below}", self.outside_target(&link)?.to_str()?))
         })
     }
 
@@ -351,7 +350,10 @@ mod tests {
             ("@/current/static", None),
             ("@/current/assets", None),
             ("@/current/key", None),
-            ("@/current/storage/key", None),
+            ("@/current/storage/key", Some("@/shared/storage/key")),
+            ("@/current//storage", Some("@/shared/storage")),
+            ("@/current/storage/my files", Some("@/shared/storage/my files")),
+            ("@/current/storage/photos,@/current/dist", None),
             ("@/current/storage/../dist", None),
             ("@/current/storage/photos:@/current/dist", None),
             ("--root=@/current/storage", None),
