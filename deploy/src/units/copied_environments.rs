@@ -5,12 +5,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::definition::Definition;
+use super::links;
 use super::python::{head, interpreter, is_environment};
 
 /// Bounds the entries that are read from one directory.
 const ENTRIES_MAX: usize = 4_096;
 /// Besides `.pth` files, setuptools and Hatch write modules with these prefixes for an editable installation.
 const EDITABLE_PREFIXES: [&str; 2] = ["__editable__", "_editable_impl_"];
+/// Tools and start scripts find an environment under these names, although no setting names it.
+const USUAL_NAMES: [&str; 3] = [".venv", "venv", "env"];
 
 pub(super) struct Copied {
     pub(super) environment: PathBuf,
@@ -50,13 +53,27 @@ pub(super) fn find(definition: &Definition, versions: &[PathBuf]) -> Option<Copi
     })
 }
 
-/// Returns those in the version's directory and its subdirectories, and at the top of its release.
+/// Returns those in the version's directory and its subdirectories, and at the top of its release, if the version may use them.
 fn environments(definition: &Definition) -> BTreeSet<PathBuf> {
     let directory = &definition.directory;
     let subdirectories = entries(directory).filter(|path| !path.is_symlink() && directory.parent().is_some());
     let releases = definition.links().iter().map(|link| link.target.clone());
     let parents = subdirectories.chain(releases).chain([directory.clone()]);
-    parents.flat_map(|parent| entries(&parent)).filter(|path| is_environment(path)).collect()
+    let paths = parents.flat_map(|parent| entries(&parent));
+    paths.filter(|path| is_environment(path) && may_use(definition, path)).collect()
+}
+
+/// Returns false for an environment that was set aside, such as `.venv.old`.
+fn may_use(definition: &Definition, environment: &Path) -> bool {
+    let name = environment.file_name().unwrap_or_default();
+    let has_name = |path: &Path| path.iter().any(|part| part == name);
+
+    let mut is_named = definition.invocation.program_as_typed().is_some_and(has_name);
+    definition.map_texts(|_, text, _| {
+        is_named |= links::words(&text.to_string_lossy()).any(|word| has_name(word.as_ref()));
+        None
+    });
+    is_named || USUAL_NAMES.iter().any(|usual| name == *usual)
 }
 
 /// Recognizes a version that was never deployed here, or long ago: the two paths differ only in the name of one directory above the
@@ -114,6 +131,7 @@ mod tests {
             ("v2/.venv/bin/pip: #!/usr/bin/python3", None),
             ("v2/env -> ../envs/2, envs/2/bin/pip: #!@/envs/2/bin/python", None),
             ("v2/nested/env/pyvenv.cfg, v2/nested/env/bin/pip: #!@/v2/nested/env/bin/python", None),
+            ("v2/.venv.old/pyvenv.cfg, v2/.venv.old/bin/pip: #!@/v1/.venv/bin/python", None),
             ("%/shop.pth: @/v2/src", None),
             ("%/shop.pth: @/v10/src\n@/library\n# @/v1", None),
         ] {
@@ -129,5 +147,14 @@ mod tests {
             let found = find(&Definition::example(&tree.path("v2")), &versions);
             assert_eq!(found.map(|copied| tree.shorten(copied.origin)).as_deref(), origin, "{entries}");
         }
+    }
+
+    #[test]
+    fn an_environment_with_another_name_counts_if_a_setting_names_it() {
+        let tree =
+            TestTree::new(&["v1/", "v2/py/pyvenv.cfg", "v2/py/lib/python3.11/site-packages/shop.pth: @/v1"]);
+        let mut definition = Definition::example(&tree.path("v2"));
+        definition.lifecycle.before = Some("py/bin/python migrate.py".to_owned());
+        assert_eq!(find(&definition, &[tree.path("v1")]).unwrap().origin, tree.path("v1"));
     }
 }
