@@ -21,9 +21,6 @@ impl Program {
     /// Finds the program as a shell in the directory would, once the `links` lead there.
     pub(super) fn find(name: &OsStr, directory: &Path, links: &[Link]) -> Result<Self> {
         let search = env::var_os("PATH").filter(|_| !name.as_bytes().contains(&b'/')).unwrap_or_default();
-        let is_executable = |path: &Path| {
-            fs::metadata(path).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
-        };
         let missing = || {
             let pinned = links::pin_path(links, name.as_ref());
             CommandError::Usage(explain_missing(pinned.as_os_str(), directory))
@@ -44,6 +41,10 @@ impl Program {
         let typed = if typed.to_str().is_some() { typed } else { resolved.clone() };
         Ok(Self { typed, resolved })
     }
+}
+
+pub(super) fn is_executable(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }
 
 /// Resolves a program's path up to where it enters the directory. Returns `None` if it does not.

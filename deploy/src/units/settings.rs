@@ -15,7 +15,7 @@ use super::definition::{Definition, Invocation, PORT_FLAGS};
 use super::environment::{self, Variable};
 use super::lifecycle::{CommandFlags, Lifecycle, LifecycleFlags};
 use super::links::{self, Link};
-use super::program::Program;
+use super::program::{Program, is_executable};
 use super::recovery::{RecoveredVersion, Recovery};
 use super::release::Release;
 use super::repair::warn_of_links_to_siblings;
@@ -54,6 +54,9 @@ pub(super) struct Settings {
     /// settings of the current version are reused. A first version may have only workers
     #[arg(value_name = "PROGRAM", last = true)]
     pub(super) program: Vec<OsString>,
+    /// Whether a reused command runs the previous version's program, wherever its links lead now.
+    #[arg(skip)]
+    pub(super) keeps_program: bool,
     #[arg(skip)]
     pub(super) location: OnceLock<Location>,
 }
@@ -100,7 +103,10 @@ impl Settings {
 
         let mut definition = match (self.program.split_first(), previous) {
             (None, Some(previous)) => {
-                reuse(installed::definition(previous, registry)?, unit, directory, &links)?
+                let previous = installed::definition(previous, registry)?;
+                let releases = Release::all(&unit.namespace)?;
+                let versions = Vec::from_iter(releases.into_iter().map(|release| release.directory));
+                self.reuse(previous, unit, directory, &links, &versions)?
             }
             (words, _) => Definition {
                 unit,
@@ -145,6 +151,69 @@ impl Settings {
             warn_of_earlier_directories(&definition)?;
         }
         definition.env_file_warnings().iter().for_each(|warning| warn(warning));
+        Ok(definition)
+    }
+
+    /// The program and entries of `PATH` in the previous directory, such as those of `.venv/bin`, move to the new one.
+    /// `versions` has the directories of the application's versions.
+    fn reuse(
+        &self,
+        previous: Definition,
+        unit: Unit,
+        directory: PathBuf,
+        links: &[Link],
+        versions: &[PathBuf],
+    ) -> Result<Definition> {
+        // Such a path may be code, which must move, or data, which must not. A common parent is neither version's own.
+        let arguments = previous.invocation.arguments.join(" ".as_ref());
+        if !directory.starts_with(&previous.directory)
+            && mentions(&arguments.to_string_lossy(), &previous.directory)
+        {
+            return Err(CommandError::Usage(format!(
+                "the command of {} names its own directory, and would use the old files: {}\nRepeat it after `--` with \
+                 relative paths, and with its variables and workers",
+                previous.unit.version,
+                previous.command()
+            )));
+        }
+
+        // The previous directory may contain the link to the new one.
+        let is_linked = |path: &Path| links.iter().any(|link| path.starts_with(&link.path));
+        let moved = |path: &Path| match path.strip_prefix(&previous.directory) {
+            Ok(relative) if previous.directory.parent().is_some() && !is_linked(path) => {
+                directory.join(relative)
+            }
+            _ => path.to_owned(),
+        };
+        let program = match previous.invocation.program_as_typed() {
+            Some(_)
+                if self.keeps_program
+                    && previous.invocation.program.as_deref().is_some_and(is_executable) =>
+            {
+                None
+            }
+            Some(typed) => {
+                let found = Program::find(moved(typed).as_os_str(), &directory, links);
+                Some(found.or_else(|error| recorded_program(&previous, &directory, versions).ok_or(error))?)
+            }
+            None => None,
+        };
+        let search_path =
+            env::join_paths(env::split_paths(&previous.invocation.search_path).map(|entry| moved(&entry)));
+        let search_path = search_path.unwrap_or(previous.invocation.search_path);
+
+        let mut invocation = Invocation { search_path, links: None, ..previous.invocation };
+        if let Some(program) = program {
+            invocation.set_program(program);
+        }
+        invocation.env_files.relocate(moved);
+        let definition = Definition { unit, directory, invocation, ..previous };
+        say(&format!(
+            "reusing the command and variables of {} in {}: {}",
+            previous.unit.version,
+            definition.directory.display(),
+            definition.command()
+        ));
         Ok(definition)
     }
 
@@ -337,46 +406,31 @@ fn mentions(text: &str, directory: &Path) -> bool {
     })
 }
 
-/// The program and entries of `PATH` in the previous directory, such as those of `.venv/bin`, move to the new one.
-fn reuse(previous: Definition, unit: Unit, directory: PathBuf, links: &[Link]) -> Result<Definition> {
-    // Such a path may be code, which must move, or data, which must not. A common parent is neither version's own.
-    let arguments = previous.invocation.arguments.join(" ".as_ref());
-    if !directory.starts_with(&previous.directory)
-        && mentions(&arguments.to_string_lossy(), &previous.directory)
-    {
-        return Err(CommandError::Usage(format!(
-            "the command of {} names its own directory, and would use the old files: {}\nRepeat it after `--` with \
-             relative paths, and with its variables and workers",
-            previous.unit.version,
-            previous.command()
-        )));
-    }
+/// Returns the previous version's program for a path that leads to none any more, such as the link that fnm creates for one login.
+/// Returns `None` if the program belongs to a version, because each needs its own.
+fn recorded_program(previous: &Definition, directory: &Path, versions: &[PathBuf]) -> Option<Program> {
+    let typed = previous.invocation.typed_program.as_ref()?;
+    let recorded = previous.invocation.program.as_ref()?;
 
-    // The previous directory may contain the link to the new one.
-    let is_linked = |path: &Path| links.iter().any(|link| path.starts_with(&link.path));
-    let moved = |path: &Path| match path.strip_prefix(&previous.directory) {
-        Ok(relative) if previous.directory.parent().is_some() && !is_linked(path) => directory.join(relative),
-        _ => path.to_owned(),
+    let is_in = |path: &Path, version: &Path| {
+        let rest = path.strip_prefix(version);
+        version.parent().is_some() && rest.is_ok_and(|rest| !rest.starts_with(".."))
     };
-    let program = previous.invocation.program_as_typed().map(moved);
-    let program = program.map(|path| Program::find(path.as_os_str(), &directory, links)).transpose()?;
-    let search_path =
-        env::join_paths(env::split_paths(&previous.invocation.search_path).map(|entry| moved(&entry)));
-    let search_path = search_path.unwrap_or(previous.invocation.search_path);
-
-    let mut invocation = Invocation { search_path, links: None, ..previous.invocation };
-    if let Some(program) = program {
-        invocation.set_program(program);
+    let releases = previous.links().iter().map(|link| &link.target);
+    let paths = [&links::pin_path(previous.links(), typed), recorded];
+    if versions.iter().chain(releases).any(|version| paths.iter().any(|path| is_in(path, version))) {
+        return None;
     }
-    invocation.env_files.relocate(moved);
-    let definition = Definition { unit, directory, invocation, ..previous };
-    say(&format!(
-        "reusing the command and variables of {} in {}: {}",
-        previous.unit.version,
-        definition.directory.display(),
-        definition.command()
+
+    let program = Program::find(recorded.as_os_str(), directory, &[]).ok()?;
+    warn(&format!(
+        "the path {} leads to no program for this version, so it runs {}, as {} does; to change that, repeat the whole \
+         command with a new --version",
+        typed.display(),
+        recorded.display(),
+        previous.unit.version
     ));
-    Ok(definition)
+    Some(program)
 }
 
 #[cfg(test)]
@@ -406,8 +460,33 @@ mod tests {
                 .set_program(Program::find(tree.expand(typed).as_ref(), &first.directory, &[]).unwrap());
 
             tree.add(switched);
-            let second = reuse(first.clone(), first.unit, tree.path("v2"), &[]).unwrap();
+            let second =
+                Settings::default().reuse(first.clone(), first.unit, tree.path("v2"), &[], &[]).unwrap();
             assert_eq!(tree.shorten(second.invocation.program.unwrap()), expected, "{typed}");
+        }
+    }
+
+    #[test]
+    fn a_program_that_is_not_found_again_is_kept_unless_it_belongs_to_a_version() {
+        // Each link is removed before the second deployment.
+        for (typed, link, expected) in [
+            ("@/login/bin/app", "login -> a", Some("@/a/bin/app")),
+            ("../a/bin/app", "unused -> a", Some("@/a/bin/app")),
+            ("@/login/bin/app", "login -> v0", None),
+            (".venv/bin/app", "v1/.venv -> ../a", None),
+            ("bin/app", "unused -> a", None),
+        ] {
+            let tree = TestTree::new(&["a/bin/app", "v0/bin/app", "v1/bin/app", "releases/2/", link]);
+            let mut first = Definition::example(&tree.path("v1"));
+            let program = Program::find(tree.expand(typed).as_ref(), &first.directory, &[]).unwrap();
+            first.invocation.set_program(program);
+
+            std::fs::remove_file(tree.path(link.split_once(" -> ").unwrap().0)).unwrap();
+            let versions = ["v0", "v1"].map(|name| tree.path(name));
+            let second =
+                Settings::default().reuse(first.clone(), first.unit, tree.path("releases/2"), &[], &versions);
+            let program = second.ok().map(|second| tree.shorten(second.invocation.program.unwrap()));
+            assert_eq!(program.as_deref(), expected, "{typed} {link}");
         }
     }
 

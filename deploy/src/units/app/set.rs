@@ -9,11 +9,10 @@ use crate::driver::registry::Registry;
 use crate::driver::version;
 use crate::process::terminal::{remark, warn};
 use crate::units::lifecycle::LifecycleFlags;
-use crate::units::program::Program;
 use crate::units::release::Release;
 use crate::units::settings::{Settings, VariableFlags};
 use crate::units::unit::Unit;
-use crate::units::{DeployCommand, RolloutFlags, cleanup, deploy, installed, link_warnings, turn};
+use crate::units::{DeployCommand, RolloutFlags, cleanup, deploy, installed, turn};
 use crate::{CommandError, Result};
 
 /// Precedes the number in a generated version.
@@ -72,8 +71,14 @@ pub(super) async fn release(command: SetCommand) -> Result<()> {
         _ => {}
     }
 
-    let settings =
-        Settings { dir: Some(current.directory.clone()), env, variables, lifecycle, ..Settings::default() };
+    let settings = Settings {
+        dir: Some(current.directory.clone()),
+        env,
+        variables,
+        lifecycle,
+        keeps_program: true,
+        ..Settings::default()
+    };
     if !rollout.now && stopped::is_stopped(&registry, &current).await? {
         if version.is_some() || !rollout.replay.is_empty() {
             return Err(CommandError::Usage(format!(
@@ -85,9 +90,6 @@ pub(super) async fn release(command: SetCommand) -> Result<()> {
 
     if let Some(changes) = changes {
         warn(&format!("this also releases the files that have changed since {}: {changes}", current.version));
-    }
-    if let Some(Program { typed, resolved }) = link_warnings::switched_program(&definition) {
-        warn(&format!("this also releases {}, to which {} now leads", resolved.display(), typed.display()));
     }
     let version = match version {
         Some(version) => version,
