@@ -3,39 +3,41 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use kenger_types::text::shell_word;
 
 use super::definition::Definition;
-use super::links::{self, Link, Syntax};
+use super::links::{self, Link};
 use super::program::Program;
 
 /// What deployment tools call the link to the active release, and the directory of all releases.
 const LINK_NAMES: [&str; 5] = ["current", "live", "latest", "active", "production"];
 const RELEASES: &str = "releases";
 
-/// Names the links that select a release, although the version was deployed from another directory. Nothing pins them.
+/// Names the links that select a release, although the version was deployed from a directory above them. Nothing pins them.
 pub(super) fn missing_dir(definition: &Definition) -> Vec<String> {
     let Definition { directory, unit, .. } = definition;
-    let mut paths = Vec::new();
-    definition.pinned().map_texts(|_, text, syntax| {
-        let text = text.to_string_lossy();
-        let named = links::words(&text).map(|word| directory.join(word));
-        // A variable may well name the release of another application.
-        paths.extend(named.filter(|path| syntax != Syntax::Variable || path.starts_with(directory)));
+    let mut words = Vec::new();
+    definition.pinned().map_texts(|_, text, _| {
+        words.extend(links::words(&text.to_string_lossy()).map(PathBuf::from));
         None
     });
 
+    let paths = Vec::from_iter(words.iter().map(|word| directory.join(word)));
     let ancestors = paths.iter().flat_map(|path| path.ancestors()).map(PathBuf::from_iter);
     let links = BTreeSet::from_iter(ancestors.filter(|path| selects_release(path, definition)));
     let warning = |link: PathBuf| {
+        let is_relative =
+            words.iter().any(|word| word.is_relative() && directory.join(word).starts_with(&link));
         format!(
             "{} runs in {}, and names the link {}. Once that is switched, it runs another release's files after a restart or \
-             reboot, even those of a rejected one; repeat the command with a new --version and `--dir {}`",
+             reboot, even those of a rejected one; repeat the command with a new --version and `--dir {}`{}",
             unit.version,
             directory.display(),
             link.display(),
-            shell_word(&link.to_string_lossy())
+            shell_word(&link.to_string_lossy()),
+            if is_relative { ", and rewrite its relative paths to start inside that directory" } else { "" }
         )
     };
     links.into_iter().map(warning).collect()
@@ -49,6 +51,10 @@ fn selects_release(link: &Path, definition: &Definition) -> bool {
     }
     let parent = link.parent().and_then(|parent| parent.canonicalize().ok());
     let (Some(parent), Ok(target)) = (parent, link.canonicalize()) else { return false };
+    // A link elsewhere may well select the release of another application.
+    if !parent.starts_with(directory) {
+        return false;
+    }
     let Some(releases) = target.parent().filter(|releases| releases.starts_with(&parent)) else {
         return false;
     };
@@ -58,13 +64,12 @@ fn selects_release(link: &Path, definition: &Definition) -> bool {
     if parent == *directory {
         is_release || LINK_NAMES.iter().any(|name| link.ends_with(name))
     } else {
-        // Otherwise the version's directory is a release itself.
-        is_release && !directory.starts_with(releases) && definition.links().is_empty()
+        is_release && definition.links().is_empty()
     }
 }
 
-/// Names the links that have been switched since the version's deployment, which a restart ignores.
-pub(super) fn switched(definition: &Definition) -> Vec<String> {
+/// Names the links that have been switched since the version's deployment or rollback, which a restart ignores.
+pub(super) fn switched(definition: &Definition, started_at_ms: u64) -> Vec<String> {
     let Definition { directory, unit, .. } = definition;
     let warning = |path: &Path, now: &Path, kept: &Path, dir: &Path| {
         format!(
@@ -78,23 +83,35 @@ pub(super) fn switched(definition: &Definition) -> Vec<String> {
         )
     };
 
+    // An older link leads to a release that the operator has left on purpose.
+    let started_at = UNIX_EPOCH + Duration::from_millis(started_at_ms);
+    let has_new_link = |path: &Path| {
+        let entries = path.ancestors().filter_map(|path| path.symlink_metadata().ok());
+        entries
+            .filter(|entry| entry.is_symlink())
+            .any(|link| link.modified().is_ok_and(|time| time > started_at))
+    };
+
     let mut warnings = Vec::new();
     for Link { path, target } in definition.links() {
         let path = Path::new(path);
         if let (Ok(now), Ok(below)) = (path.canonicalize(), directory.strip_prefix(target))
             && now != *target
+            && has_new_link(path)
         {
             warnings.push(warning(path, &now, target, &PathBuf::from_iter(&path.join(below))));
         }
     }
-    if let (Some(now), Some(kept)) = (switched_program(definition), &definition.invocation.program) {
+    if let (Some(now), Some(kept)) = (switched_program(definition), &definition.invocation.program)
+        && has_new_link(&now.typed)
+    {
         warnings.push(warning(&now.typed, &now.resolved, kept, directory));
     }
     warnings
 }
 
 /// Returns the program that another deployment of the same directory would run, if that differs.
-pub(super) fn switched_program(definition: &Definition) -> Option<Program> {
+fn switched_program(definition: &Definition) -> Option<Program> {
     let typed = definition.invocation.typed_program.as_ref()?;
     let now = Program::find(typed.as_os_str(), &definition.directory, definition.links()).ok()?;
     (definition.invocation.program.as_ref() != Some(&now.resolved)).then_some(now)
@@ -137,7 +154,6 @@ mod tests {
     #[test]
     fn only_a_link_that_selects_a_release_needs_the_flag() {
         let tree = TestTree::new(&[
-            "home/",
             "shop/releases/1/public/",
             "shop/releases/2/",
             "shop/current -> releases/1",
@@ -159,7 +175,8 @@ mod tests {
             ("shop", "--chdir=@/shop/current", Some("@/shop/current")),
             ("shop", "cd current/ && exec current/server", Some("@/shop/current")),
             ("shop", "ROOT=@/shop/current/public", Some("@/shop/current")),
-            ("home", "@/shop/current/app.js", Some("@/shop/current")),
+            ("", "@/shop/current/app.js", Some("@/shop/current")),
+            ("plain", "--static @/shop/current", None),
             ("flat", "app/server.js", Some("@/flat/app")),
             ("flat", "./live", Some("@/flat/live")),
             ("shop/releases/2", "@/shop/current", None),
@@ -174,13 +191,15 @@ mod tests {
             }
 
             let warnings = missing_dir(&definition);
-            let flags =
-                warnings.iter().map(|warning| tree.shorten(warning.rsplit_once("`--dir ").unwrap().1));
+            let flags = warnings.iter().map(|warning| tree.shorten(warning.split('`').nth(1).unwrap()));
             assert_eq!(
                 Vec::from_iter(flags),
-                Vec::from_iter(expected.map(|link| format!("{link}`"))),
+                Vec::from_iter(expected.map(|link| format!("--dir {link}"))),
                 "{text}"
             );
+            for warning in warnings {
+                assert_eq!(warning.contains("relative paths"), !text.contains('@'), "{text}");
+            }
         }
     }
 
@@ -191,18 +210,21 @@ mod tests {
         let mut definition = with_program(&tree, "v1/api", "@/node/node");
         let link = |name| Link { path: tree.expand(name), target: tree.path("v1") };
         definition.adopt_links(vec![link("@/current"), link("@/deleted")]);
-        assert_eq!(switched(&definition), [""; 0]);
+        assert_eq!(switched(&definition, 0), [""; 0]);
 
         tree.add("current -> v2");
         tree.add("node -> 22");
         let release = "to release that: kenger deploy shop --version NEW --dir";
         assert_eq!(
-            Vec::from_iter(switched(&definition).iter().map(|warning| tree.shorten(warning))),
+            Vec::from_iter(switched(&definition, 0).iter().map(|warning| tree.shorten(warning))),
             [
                 format!("@/current now leads to @/v2, but v2 keeps @/v1; {release} @/current/api"),
                 format!("@/node/node now leads to @/22/node, but v2 keeps @/20/node; {release} @/v1/api"),
             ]
         );
+
+        let after_the_switch_ms = crate::process::env::unix_ms() + 1_000;
+        assert_eq!(switched(&definition, after_the_switch_ms), [""; 0]);
     }
 
     #[test]

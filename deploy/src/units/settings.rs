@@ -150,6 +150,9 @@ impl Settings {
         if self.program.is_empty() {
             warn_of_earlier_directories(&definition)?;
         }
+        if !self.program.is_empty() || previous.is_none() {
+            link_warnings::missing_dir(&definition).iter().for_each(|warning| warn(warning));
+        }
         definition.env_file_warnings().iter().for_each(|warning| warn(warning));
         Ok(definition)
     }

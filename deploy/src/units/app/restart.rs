@@ -44,7 +44,7 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
         warn(&format!("the files of {version} have changed since its deployment: {changes}"));
     }
     definition.env_file_warnings().iter().for_each(|warning| warn(warning));
-    link_warnings::switched(&definition).iter().for_each(|warning| warn(warning));
+    link_warnings::switched(&definition, release.started_at_ms).iter().for_each(|warning| warn(warning));
     account::prepare(&registry).await?;
     directories::check(&definition).await?;
 
