@@ -48,8 +48,20 @@ def test_a_link_to_a_runtime(machine: Machine) -> None:
     assert "-- /opt/runtime/bin/launch" in listed
 
     install_launcher(machine, "/opt/24", "/opt/runtime")
-    assert "this also releases /opt/24/bin/launch" in machine.sh("kenger app set shop A=1 --now")
-    serves(machine, "v2-24")
+    assert warnings(machine.sh("kenger app set shop A=1 --now")) == []
+    serves(machine, "v2-22")
+
+
+def test_a_link_to_a_runtime_that_ends_with_the_login(machine: Machine) -> None:
+    install_launcher(machine, "/opt/20", "/opt/runtime")
+    upload(machine, "v1")
+    machine.sh(f"{WITH_RUNTIME}; rm /opt/runtime")
+    assert warnings(machine.sh("kenger app set shop A=1 --now")) == []
+
+    [warning] = warnings(deploy(machine, "v2", "--now"))
+    assert "/opt/runtime/bin/launch leads to no program for this version, so it runs /opt/20/bin/launch" in warning
+    serves(machine, "v2-20")
+    assert warnings(deploy(machine, "v3", "--now")) == []
 
 
 def test_an_environment_that_is_a_link(machine: Machine) -> None:
@@ -101,6 +113,13 @@ def test_a_restart_after_the_link_was_switched(machine: Machine) -> None:
     serves(machine, "v1")
     machine.sh(warning.split("to release that: ")[1].replace("NEW", "v2 --now"))
     serves(machine, "v2")
+
+    # The link stays at v2, which is first older than the running version, and then newer.
+    deploy(machine, "v3", "--now")
+    assert warnings(machine.sh("kenger app restart shop")) == []
+    machine.sh("kenger app rollback shop --version v1")
+    assert warnings(machine.sh("kenger app restart shop")) == []
+    serves(machine, "v1")
 
 
 def test_a_state_directory_that_is_a_link(machine: Machine) -> None:
