@@ -105,10 +105,27 @@ def test_a_read_does_not_wait_for_members_that_refuse_connections(member, patien
     assert len(warnings(caplog)) == 1
 
 
-def test_the_waits_of_several_views_do_not_add_up(member):
+def test_the_waits_of_several_views_do_not_add_up(member, monkeypatch):
     with frozen(member), watch(member) as first, watch(member) as second:
         assert first.get("shop.port") == 1
-        assert second._replica.fallback.read_deadline() <= time.monotonic()
+        monkeypatch.setattr(_fallback, "READ_PATIENCE", 100 * LIMIT)
+        monkeypatch.setattr(_fallback, "PATIENCE", 100 * LIMIT)
+        assert second.get("shop.port") == 1
+
+
+def test_a_read_that_was_refused_does_not_shorten_the_wait_of_a_later_view(member, monkeypatch):
+    member.kill_member(0)
+    monkeypatch.setattr(_fallback, "READ_PATIENCE", 0.5)
+    with watch(member) as refused:
+        assert refused.get("shop.port") == 1
+    time.sleep(0.5)
+    member.start()
+
+    with ThreadPoolExecutor() as pool, frozen(member):
+        later = member.enter_context(watch(member))
+        pool.submit(later.get, "shop.port")
+        eventually(lambda: later._replica.fallback._read_deadline)
+        assert later._replica.fallback._read_deadline >= later._replica.fallback._started_at + 0.5
 
 
 def test_a_new_registry_at_the_same_address_is_read_although_a_view_follows_the_old_one(

@@ -31,8 +31,8 @@ PREFIX = "view-"
 _outages: dict[str, float] = {}
 #: When a view of this process has last reached each scope's registry, as a value of `time.monotonic`.
 _reached_at: dict[str, float] = {}
-#: The same for the start of the last wait of a read, until a view connects.
-_read_waited_at: dict[str, float] = {}
+#: The same for the last read whose whole wait was in vain, until a view connects.
+_vain_read_at: dict[str, float] = {}
 
 
 class Cache:
@@ -99,7 +99,7 @@ class Cache:
     def end_outage(self) -> None:
         _reached_at[self.scope()] = time.monotonic()
         _outages.pop(self.scope(), None)
-        _read_waited_at.pop(self.scope(), None)
+        _vain_read_at.pop(self.scope(), None)
         with contextlib.suppress(OSError):
             self._outage_file().unlink()
 
@@ -109,13 +109,11 @@ class Cache:
             noted_at = max(noted_at, self._outage_file().lstat().st_mtime)
         return abs(time.time() - noted_at) < OUTAGE_KNOWN_FOR
 
-    def begin_read_wait(self) -> float:
-        """Returns when the wait has begun. The views of a process share one, so that their waits do not add up."""
-        scope = self.scope()
-        began_at = _read_waited_at.get(scope, -math.inf)
-        if time.monotonic() - began_at >= OUTAGE_KNOWN_FOR:
-            began_at = _read_waited_at[scope] = time.monotonic()
-        return began_at
+    def note_vain_read(self) -> None:
+        _vain_read_at[self.scope()] = time.monotonic()
+
+    def has_vain_read(self, within: float) -> bool:
+        return 0 <= time.monotonic() - _vain_read_at.get(self.scope(), -math.inf) < within
 
     def _outage_file(self) -> Path:
         return self.folder() / f"{self.scope()}.outage"

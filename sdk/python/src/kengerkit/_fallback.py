@@ -67,12 +67,15 @@ class Fallback(Generic[State]):
     def should_delay_read(self) -> bool:
         """Returns whether a read would be the first use of the saved state, although the registry may be healthy."""
         newest = self.read()
-        return newest is not None and newest.source is Source.FILE and not (self._has_warned or self._is_outage())
+        if newest is None or newest.source is not Source.FILE or self._has_warned or self._is_outage():
+            return False
+        # The waits of several views must not add up, until the outage is known.
+        return not self._cache.has_vain_read(within=PATIENCE)
 
     def read_deadline(self) -> float:
         """The wait begins with the first read, because greenlets do not run while a program loads."""
         if self._read_deadline is None:
-            self._read_deadline = self._cache.begin_read_wait() + READ_PATIENCE
+            self._read_deadline = time.monotonic() + READ_PATIENCE
         return self._read_deadline
 
     def read(self) -> Optional[Snapshot[State]]:

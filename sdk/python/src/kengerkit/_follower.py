@@ -118,6 +118,8 @@ class Follower(Generic[State]):
         # Without a thread, the poll has waited already.
         if self._next_poll == math.inf and fallback.should_delay_read() and not _servers.runs_event_loop():
             self._wait_for_current(fallback.read_deadline(), is_pointless)
+            if not (replica.current or replica.feed.has_opened or is_pointless()):
+                replica.cache.note_vain_read()
 
     def _wait_for_current(self, deadline: float, gives_up: Callable[[], object]) -> None:
         woken = threading.Event()
