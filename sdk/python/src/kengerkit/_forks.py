@@ -95,7 +95,8 @@ def _forget_ended_threads() -> None:
 
 
 def _is_recent(moment: float) -> bool:
-    return time.monotonic() - moment < DELAY_MAX
+    """A test may have moved the clock."""
+    return 0 <= time.monotonic() - moment < DELAY_MAX
 
 
 def _may_hold_locks() -> bool:
