@@ -6,7 +6,7 @@
 //! | `== TITLE` | begins with an empty snapshot |
 //! | `service web {…}`, `container shop-web-1 {…}`, `record previous {…}` | changes that entry, as a JSON merge patch (RFC 7396) |
 //! | `sample {…}`, `namespace {…}` and so on | changes that field of the snapshot |
-//! | `> kenger-release web --now` | decides; the indented lines after it are the output |
+//! | `> kenger-release web --now` | decides; the indented lines after it are the output, and then all steps in brackets, also the hidden ones |
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -16,7 +16,8 @@ use clap::Parser;
 use serde_json::{Value, json};
 
 use super::decide;
-use crate::containers::release::plan::Note;
+use crate::containers::release::plan::step::{Step, Steps};
+use crate::containers::release::plan::{Decision, Note};
 use crate::containers::release::request::Request;
 use crate::containers::release::snapshot::Snapshot;
 
@@ -87,13 +88,23 @@ fn output(command: &str, snapshot: &Snapshot) -> String {
         Note::Warning(text) => format!("warning: {text}\n"),
     };
     match decide(&request, snapshot) {
-        Ok(decision) => decision.text().into_iter().map(line).collect(),
+        Ok(decision) => decision.text().into_iter().map(line).chain(all_steps(&decision)).collect(),
         Err(error) => {
             let (message, code) = error.describe();
             let code = (0..=u8::MAX).find(|number| ExitCode::from(*number) == code).unwrap();
             format!("error: {message}\nexit code {code}")
         }
     }
+}
+
+/// Lists the steps by their phases.
+fn all_steps(decision: &Decision) -> Option<String> {
+    let Decision::Act(plan) = decision else { return None };
+    let Steps { setup, make_room, jobs, start, await_ready, clean_up, .. } = &plan.steps;
+    let name = |step: &Step| format!("{step:?}").split('(').next().unwrap().to_owned();
+    let phases = [setup, make_room, jobs, start, await_ready, clean_up]
+        .map(|phase| format!("[{}]", Vec::from_iter(phase.iter().map(name)).join(" ")));
+    Some(phases.join(" "))
 }
 
 #[test]

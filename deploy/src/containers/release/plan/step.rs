@@ -54,6 +54,7 @@ impl Steps {
 }
 
 /// The lists name services, unless noted otherwise.
+#[derive(Debug)]
 pub(crate) enum Step {
     /// With the containers of the jobs and hooks that an interrupted command has left running.
     AwaitEarlierJobs(Vec<String>),
@@ -119,7 +120,7 @@ impl Step {
 }
 
 /// A service that must run, or have run, before the new version starts.
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub(crate) struct Need {
     pub(crate) name: String,
     pub(crate) dependency: Dependency,
@@ -130,7 +131,7 @@ pub(crate) fn guessed_jobs(needs: &[Need]) -> impl Iterator<Item = &String> {
     needs.iter().filter(|need| need.action == Action::Launch).map(|need| &need.name)
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Action {
     /// For a server that runs.
     Keep,

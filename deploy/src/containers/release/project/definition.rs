@@ -75,7 +75,7 @@ pub(crate) struct Hook {
     pub(crate) per_replica: bool,
 }
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Dependency {
     condition: String,
