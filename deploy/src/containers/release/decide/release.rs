@@ -63,7 +63,7 @@ pub(super) fn plan(situation: &Situation<'_>) -> Result<Plan> {
         refusals::check_rollout(situation, &change, options).map_err(qualify)?;
     }
 
-    let has_data = situation.has_data(template, &scope.companions);
+    let has_data = situation.has_data(template, &scope.companions, &scope.needs);
     let has_canary = has_canary(situation, &change, options);
     let mut plan = Plan {
         goal: Goal::Release,

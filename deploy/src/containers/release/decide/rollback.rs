@@ -133,7 +133,7 @@ fn plan(situation: &Situation<'_>, target: &Replaced, origin: Origin) -> Result<
         replaces: !generations.old.is_empty(),
     };
 
-    let has_data = situation.has_data(&target.template, &scope.companions);
+    let has_data = situation.has_data(&target.template, &scope.companions, &scope.needs);
     let mut plan = Plan {
         dependants: scope.dependants(situation, order),
         preparation: Preparation { leftovers: situation.leftovers(), ..Preparation::default() },

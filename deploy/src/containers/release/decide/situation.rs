@@ -5,6 +5,7 @@ use kenger_types::ServiceVersion;
 use crate::Result;
 use crate::containers::release::plan::WayBack;
 use crate::containers::release::plan::role::Companions;
+use crate::containers::release::plan::step::{Action, Need};
 use crate::containers::release::project::definition::{Definition, Order};
 use crate::containers::release::project::graph::Project;
 use crate::containers::release::records::previous::UNKNOWN_VERSION;
@@ -83,8 +84,10 @@ impl<'a> Situation<'a> {
     }
 
     /// Returns true if a version can reach something that outlasts its containers.
-    pub(super) fn has_data(&self, template: &Template, companions: &Companions) -> bool {
+    pub(super) fn has_data(&self, template: &Template, companions: &Companions, needs: &[Need]) -> bool {
+        let is_job = |need: &Need| need.dependency.is_job() || need.action == Action::Launch;
         !template.writable.is_empty()
+            || needs.iter().any(is_job)
             || self.definition.has_data(self.service)
             || !companions.one_shots.is_empty()
             || companions.sidecars.iter().any(|name| self.project.definition(name).has_data(self.service))
