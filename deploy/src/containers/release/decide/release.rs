@@ -73,6 +73,8 @@ pub(super) fn plan(situation: &Situation<'_>) -> Result<Plan> {
         options,
         judges: !request.now,
         has_data,
+        may_fail_in_migration: scope.needs.iter().any(|need| need.dependency.is_job())
+            || !definition.pre_start.is_empty(),
         caution: Caution::of(has_data, definition.pauses_on_failure()),
         way_back: situation.way_back(&change.version, &generations.old, resumed, &scope.companions)?,
         bookkeeping: Bookkeeping {

@@ -141,6 +141,7 @@ fn plan(situation: &Situation<'_>, target: &Replaced, origin: Origin) -> Result<
         options: Options::ROLLBACK,
         judges: false,
         has_data,
+        may_fail_in_migration: false,
         caution: Caution::of(has_data, false),
         way_back: match order == Order::StopFirst && generations.old_ones_run() {
             true => situation.way_back(&target.version, &generations.old, None, &scope.companions)?,

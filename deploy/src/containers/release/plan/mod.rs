@@ -46,6 +46,8 @@ pub(super) struct Plan {
     pub(super) judges: bool,
     /// The new version can reach something that outlasts its containers.
     pub(super) has_data: bool,
+    /// A job or a `pre_start` hook runs, whose failure ends the release.
+    pub(super) may_fail_in_migration: bool,
     pub(super) caution: Caution,
     pub(super) way_back: WayBack,
     pub(super) bookkeeping: Bookkeeping,

@@ -155,8 +155,18 @@ impl Plan {
         Some(match (self.change.order, self.caution) {
             (Order::StartFirst, _) => format!("If it fails, {version} keeps serving"),
             (Order::StopFirst, Caution::None) => format!("If it fails, {version} returns"),
-            (Order::StopFirst, Caution::Data) => {
+            (Order::StopFirst, Caution::Data) if matches!(self.goal, Goal::Rollback(_)) => {
                 format!("If it exits, {version} returns on the same data. After another failure, you decide")
+            }
+            (Order::StopFirst, Caution::Data) => {
+                let (cause, data) = match self.may_fail_in_migration {
+                    true => ("exits, or a job or hook fails", "the same data, even if that is half migrated"),
+                    false => ("exits", "the same data"),
+                };
+                format!(
+                    "If it {cause}, {version} returns on {data}. To prevent that, set \
+                     `deploy: {{update_config: {{failure_action: pause}}}}`. After another failure, you decide"
+                )
             }
             (Order::StopFirst, Caution::Pause) => {
                 format!("If it fails, you decide whether {version} returns")
