@@ -96,8 +96,9 @@ pub(super) async fn name_suspects(attempt: &Attempt<'_>) -> Result<()> {
             warn(&format!(
                 "{} is still running, and may be migrating; let it end before you release again or roll back. If the new \
                  version needs it, depend on it with `condition: service_completed_successfully`. If it is a worker, give it \
-                 `restart: unless-stopped`, so that it goes back too",
-                container.name()
+                 `{}`, so that it goes back too",
+                container.name(),
+                attempt.service().project.definition(container.service()).worker_declaration()
             ));
         }
     }

@@ -67,6 +67,7 @@ pub(super) fn plan(situation: &Situation<'_>) -> Result<Plan> {
     let has_canary = has_canary(situation, &change, options);
     let mut plan = Plan {
         goal: Goal::Release,
+        guesses: scope.guesses(situation),
         dependants: scope.dependants(situation, order),
         preparation: preparation(situation, &scope),
         steps: steps::of_release(situation, &scope, &change, &generations, has_canary),
@@ -177,6 +178,7 @@ fn withdrawal(plan: Plan) -> Plan {
     Plan {
         goal: Goal::Withdrawal,
         parts: BTreeMap::new(),
+        guesses: Vec::new(),
         preparation: Preparation::default(),
         steps: Steps::default(),
         way_back: WayBack::None,

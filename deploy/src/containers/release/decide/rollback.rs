@@ -135,6 +135,7 @@ fn plan(situation: &Situation<'_>, target: &Replaced, origin: Origin) -> Result<
 
     let has_data = situation.has_data(&target.template, &scope.companions, &scope.needs);
     let mut plan = Plan {
+        guesses: Vec::new(),
         dependants: scope.dependants(situation, order),
         preparation: Preparation { leftovers: situation.leftovers(), ..Preparation::default() },
         steps: steps::of_rollback(situation, &scope, &change),

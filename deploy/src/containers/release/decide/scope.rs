@@ -131,6 +131,13 @@ impl Scope {
         created.map(|(name, _)| name)
     }
 
+    pub(super) fn guesses(&self, situation: &Situation<'_>) -> Vec<(String, &'static str)> {
+        let guessed = self.parts.iter().filter(|(_, part)| matches!(part.reason, Reason::Guess(_)));
+        guessed
+            .map(|(name, _)| (name.clone(), situation.project.definition(name).worker_declaration()))
+            .collect()
+    }
+
     pub(super) fn dependants(&self, situation: &Situation<'_>, order: Order) -> Vec<Dependant> {
         let Situation { project, snapshot, service, .. } = situation;
         let has_changed = |name: &String| name == service || self.companions.dependencies.contains(name);

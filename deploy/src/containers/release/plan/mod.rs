@@ -37,6 +37,8 @@ pub(super) struct Plan {
     pub(super) change: Change,
     /// The other services, by their names.
     pub(super) parts: BTreeMap<String, Part>,
+    /// The services whose role is a guess, each with the line that would make it a worker.
+    pub(super) guesses: Vec<(String, &'static str)>,
     pub(super) companions: Companions,
     pub(super) dependants: Vec<Dependant>,
     pub(super) preparation: Preparation,

@@ -42,21 +42,24 @@ impl Plan {
 
     /// Returns the lines of a Compose file that would take the place of the guesses.
     fn declarations(&self) -> Vec<String> {
-        let mut guessed = self.parts.iter().filter(|(_, part)| matches!(part.reason, Reason::Guess(_)));
-        let name = match (guessed.next(), guessed.next()) {
-            (None, _) => return Vec::new(),
-            (Some((only, _)), None) => only,
+        let name = match self.guesses.as_slice() {
+            [] => return Vec::new(),
+            [(only, _)] => only,
             _ => "NAME",
         };
-
         let awaited = format!("depends_on: {{{name}: {{condition: service_completed_successfully}}}}");
-        let rows = [
-            ("job", self.change.service.as_str(), awaited.as_str()),
-            ("worker", name, "restart: unless-stopped"),
-            ("left alone", name, "profiles: [manual]"),
-        ];
-        let rows =
-            rows.map(|(role, service, line)| [role.to_owned(), format!("in {service}"), line.to_owned()]);
+
+        let mut rows = vec![("job", self.change.service.as_str(), awaited.as_str())];
+        match self.guesses.iter().all(|(_, line)| *line == self.guesses[0].1) {
+            true => rows.push(("worker", name, self.guesses[0].1)),
+            false => rows.extend(self.guesses.iter().map(|(name, line)| ("worker", name.as_str(), *line))),
+        }
+        rows.push(("left alone", name, "profiles: [manual]"));
+
+        let row = |(role, service, line): (&str, &str, &str)| {
+            [role.to_owned(), format!("in {service}"), line.to_owned()]
+        };
+        let rows = Vec::from_iter(rows.into_iter().map(row));
         section("One line in the file settles a guess:", table(&rows))
     }
 

@@ -213,11 +213,22 @@ impl Definition {
         self.update_config().is_some_and(|config| config.failure_action.as_deref() == Some("pause"))
     }
 
+    fn restart_policy(&self) -> Option<&RestartPolicy> {
+        self.deploy.as_ref()?.restart_policy.as_ref()
+    }
+
+    /// Returns what the file must say to make it a worker.
+    pub(crate) fn worker_declaration(&self) -> &'static str {
+        match self.restart_policy() {
+            Some(_) => "deploy: {restart_policy: {condition: any}}",
+            None => "restart: unless-stopped",
+        }
+    }
+
     /// Compose prefers `deploy.restart_policy`, whose word for it is `any`.
     pub(crate) fn restarts_always(&self) -> bool {
-        let policy = self.deploy.as_ref().and_then(|deploy| deploy.restart_policy.as_ref());
         matches!(
-            policy.map_or(&self.restart, |policy| &policy.condition).as_str(),
+            self.restart_policy().map_or(&self.restart, |policy| &policy.condition).as_str(),
             "always" | "unless-stopped" | "any"
         )
     }
