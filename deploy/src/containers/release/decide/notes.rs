@@ -30,6 +30,7 @@ pub(super) fn of_release(
         notes.push(Note::Plain("the version is unchanged, so there is no rollout".to_owned()));
     }
     notes.extend(about_replicas(situation, change));
+    notes.extend(inherited_labels(situation));
     notes.extend(obstacles_to_declarations(situation, plan));
     notes.extend(waits_for_dependencies(situation, plan));
     notes.extend(outdated_services(situation, plan));
@@ -102,6 +103,19 @@ fn about_replicas(
     change.is_idle().then(|| {
         Note::Plain(format!(
             "nothing has changed in {service}; for a new image under the same tag, run `docker compose build` or `docker compose pull` first"
+        ))
+    })
+}
+
+/// `!override` also works with `extends`, which merges labels.
+fn inherited_labels(situation: &Situation<'_>) -> Option<Note> {
+    let others = situation.other_services().map(|(name, _)| name);
+    let heirs = Vec::from_iter(others.filter(|name| situation.has_inherited_labels(name))).join(", ");
+    (!heirs.is_empty()).then(|| {
+        Note::Plain(format!(
+            "The labels of {heirs} count as inherited from {}: the namespace is the same, and there is no node. To drop them, add \
+             `labels: !override {{}}` there",
+            situation.service
         ))
     })
 }

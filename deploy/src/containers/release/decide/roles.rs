@@ -97,7 +97,7 @@ impl Other<'_> {
     /// Says why it is no companion.
     fn exclusion(&self) -> Option<Reason> {
         let Situation { project, service, definition: released, .. } = self.situation;
-        Some(if labels::has_any(&self.definition.labels) {
+        Some(if labels::has_any(&self.definition.labels) && !self.situation.has_inherited_labels(self.name) {
             Reason::Labelled
         } else if !project.share_code(self.name, service) {
             Reason::OtherCode

@@ -144,7 +144,10 @@ impl Scope {
         let dependant = |(name, definition): (&str, &Definition)| {
             let container =
                 snapshot.containers_of(name).into_iter().find(|container| container.is_active())?;
+            // A worker may have inherited the labels.
             let namespace = container.template.namespace.clone();
+            let namespace =
+                namespace.filter(|own| container.has_node || own.as_str() != snapshot.namespace.name);
             let direct = definition.depends_on.get(*service);
             let pause = match order {
                 _ if namespace.is_none() || !project.depends_on(name, service) => None,

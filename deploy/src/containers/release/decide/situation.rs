@@ -3,6 +3,7 @@
 use kenger_types::ServiceVersion;
 
 use crate::Result;
+use crate::containers::labels::Labels;
 use crate::containers::release::plan::WayBack;
 use crate::containers::release::plan::role::Companions;
 use crate::containers::release::plan::step::{Action, Need};
@@ -69,6 +70,14 @@ impl<'a> Situation<'a> {
         !containers.is_empty()
             && !self.is_outdated(name)
             && containers.iter().all(|container| container.freshness == Freshness::Current)
+    }
+
+    /// Returns true if another service serves nothing, but has the released one's code and namespace, as after `<<: *web`.
+    pub(super) fn has_inherited_labels(&self, name: &str) -> bool {
+        let labels = Labels::parse(&self.project.definition(name).labels, &[].into());
+        matches!(labels, Ok(Some(labels)) if labels.namespace.as_str() == self.snapshot.namespace.name)
+            && self.project.share_code(name, self.service)
+            && !self.snapshot.containers_of(name).iter().any(|container| container.has_node)
     }
 
     /// Returns the scale at which the service runs, also while it has the containers of two versions.

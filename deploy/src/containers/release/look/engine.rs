@@ -62,7 +62,7 @@ impl Inventory {
             .collect()
     }
 
-    /// `nodes` are those of the released service.
+    /// `nodes` are those of the released service's namespace.
     pub(super) fn instances(
         &self,
         service: &Service<'_>,

@@ -44,7 +44,7 @@ pub(super) async fn look(
     }
 
     let (nodes, other_nodes) = session.partition_nodes(&inventory.replicas_of(service.name)).await?;
-    let mut containers = inventory.instances(service, &nodes, records);
+    let mut containers = inventory.instances(service, &[nodes, other_nodes.clone()].concat(), records);
     for container in &mut containers {
         container.freshness = forecast.freshness_of(container);
     }
