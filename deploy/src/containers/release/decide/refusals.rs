@@ -6,6 +6,7 @@ use super::scope::Scope;
 use super::situation::{Generations, Situation};
 use crate::containers::labels::Labels;
 use crate::containers::release::plan::Change;
+use crate::containers::release::plan::role::{Guess, Reason, Role};
 use crate::containers::release::project::definition::Order;
 use crate::containers::release::snapshot::Freshness;
 use crate::driver::Options;
@@ -56,6 +57,42 @@ pub(super) fn check_change(
         Order::StartFirst => check_start_first(situation, change, generations)?,
     }
     check_rival(situation, change)
+}
+
+/// Rejects a release that would kill a migration. One that the engine has restarted is failing anyway.
+pub(super) fn check_one_shots(situation: &Situation<'_>, scope: &Scope, change: &Change) -> Result<()> {
+    let Situation { request, snapshot, project, .. } = situation;
+    if is_repeated(situation, change) || !may_judge_version(situation) {
+        return Ok(());
+    }
+
+    for (name, part) in &scope.parts {
+        let is_one_shot = part.role == Role::OneShot || part.reason == Reason::Guess(Guess::WasLaunched);
+        // A release first gets a missing image, which may turn out to be the same.
+        let is_known = request.dry_run || snapshot.image_id_of(name).is_some();
+        if !(is_one_shot && part.changes && is_known && situation.is_outdated(name)) {
+            continue;
+        }
+
+        let containers = snapshot.containers_of(name);
+        if let Some(running) = containers.iter().find(|own| own.is_running() && own.restarts == 0) {
+            // After `docker stop`, the next release would leave it alone.
+            return Err(CommandError::Conflict(format!(
+                "{0} still runs and may be migrating, and this release would kill it. Let it end, or remove it with \
+                 `docker rm -f {0}`. If it is a worker, give {name} `{1}`",
+                running.name,
+                project.definition(name).worker_declaration()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns true if the command continues an unfinished release. A dry run without the version cannot rule that out.
+fn is_repeated(situation: &Situation<'_>, change: &Change) -> bool {
+    let is_unknown = situation.snapshot.sample.template.version.is_none()
+        && situation.existing.iter().any(|container| container.freshness == Freshness::Current);
+    situation.unfinished.is_some_and(|unfinished| is_unknown || unfinished.replaced_by == change.version)
 }
 
 fn check_rival(situation: &Situation<'_>, change: &Change) -> Result<()> {
