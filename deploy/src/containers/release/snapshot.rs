@@ -48,6 +48,8 @@ pub(super) struct Snapshot {
     pub(super) sample: Sample,
     /// By service, a container that Compose would stop for it, to recreate a network whose definition has changed.
     pub(super) disturbed: BTreeMap<String, String>,
+    /// By service, a node of another project that has the same name in a network of the released service.
+    pub(super) namesakes: BTreeMap<String, String>,
     pub(super) namespace: Namespace,
     pub(super) records: History,
 }

@@ -88,6 +88,27 @@ pub(super) fn check_one_shots(situation: &Situation<'_>, scope: &Scope, change: 
     Ok(())
 }
 
+/// Rejects a start while a name of the project leads to another project. A proxy resolves it only once.
+pub(super) fn check_namesakes(situation: &Situation<'_>, scope: &Scope, change: &Change) -> Result<()> {
+    let Situation { snapshot, project, service, .. } = situation;
+    if !change.needs_start || is_repeated(situation, change) || !may_judge_version(situation) {
+        return Ok(());
+    }
+
+    // Dependencies run by then.
+    let followers = scope.companions.workers.iter().chain(&scope.companions.sidecars);
+    let stops_them = change.order == Order::StopFirst && !change.old.is_empty();
+    let mut down = followers.filter(|name| stops_them || !snapshot.is_active(name));
+    match down.find_map(|name| Some((name, snapshot.namesakes.get(name)?))) {
+        Some((name, foreign)) => Err(CommandError::Conflict(format!(
+            "{service} would start while its {name} is down, and that name would then lead to {foreign} of another project. Rename \
+             {name}, for example to {}-{name}, update its callers, and apply that with `docker compose up -d --remove-orphans`",
+            project.name
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Returns true if the command continues an unfinished release. A dry run without the version cannot rule that out.
 fn is_repeated(situation: &Situation<'_>, change: &Change) -> bool {
     let is_unknown = situation.snapshot.sample.template.version.is_none()

@@ -62,6 +62,7 @@ pub(super) fn plan(situation: &Situation<'_>) -> Result<Plan> {
     if !has_lost {
         refusals::check_rollout(situation, &change, options).map_err(qualify)?;
         refusals::check_one_shots(situation, &scope, &change).map_err(qualify)?;
+        refusals::check_namesakes(situation, &scope, &change).map_err(qualify)?;
     }
 
     let has_data = situation.has_data(template, &scope.companions, &scope.needs);

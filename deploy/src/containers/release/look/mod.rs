@@ -5,9 +5,11 @@
 mod compose;
 mod engine;
 mod history;
+mod namesakes;
 mod namespace;
 mod sample;
 
+use std::collections::BTreeMap;
 use std::io::Write;
 
 use self::compose::Forecast;
@@ -37,7 +39,9 @@ pub(super) async fn look(
     let mut sample = Sample::default();
     let mut model = None;
     let mut inactive = Vec::new();
+    let mut namesakes = BTreeMap::new();
     if !session.request.rollback {
+        namesakes = namesakes::find(session, &inventory).await?;
         inactive = service.inactive_services().await;
         forecast = Forecast::ask(service, &inventory).await?;
         (sample, model) = sample::examine(service, &mut inventory, &forecast, taken).await?;
@@ -54,6 +58,7 @@ pub(super) async fn look(
         containers,
         images: inventory.tags.clone(),
         disturbed: forecast.disturbed,
+        namesakes,
         namespace: namespace::read(session, sample.template.version.as_ref(), &other_nodes).await?,
         records: history::read(service, records, &inventory)?,
         sample,
