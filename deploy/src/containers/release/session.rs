@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kenger_types::policy::Policy;
 use kenger_types::{NamespaceName, Node};
 
 use super::docker::host::Host;
@@ -42,6 +43,13 @@ impl<'a> Session<'a> {
         let nodes = eventually(PATIENCE, async || self.registry.nodes().await).await?;
         Ok(nodes.into_iter().partition(|node| containers.iter().any(|container| is_node_of(node, container))))
     }
+}
+
+/// Returns true if the policy's checks are not just the default. A text for all pages applies to that one.
+pub(super) fn names_checks(Policy { rollout, .. }: &Policy) -> bool {
+    let has_texts =
+        [&rollout.require_text, &rollout.forbid_text].into_iter().flatten().any(|texts| !texts.is_empty());
+    rollout.checks.as_ref().map_or(has_texts, |checks| !checks.is_empty())
 }
 
 pub(super) fn is_node_of(node: &Node, container: &Container) -> bool {

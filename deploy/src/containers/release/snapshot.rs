@@ -226,6 +226,8 @@ pub(super) struct Namespace {
     /// No gateway could judge a canary.
     pub(super) lacks_gateway: bool,
     pub(super) lacks_route: bool,
+    /// Its policy has checks that an operator has named.
+    pub(super) names_checks: bool,
 }
 
 impl Namespace {

@@ -4,6 +4,7 @@ use kenger_types::text;
 
 use super::situation::{Generations, Situation};
 use crate::CommandError;
+use crate::containers::labels::{HealthLabel, Labels};
 use crate::containers::release::plan::role::{Guess, Part, Reason, Role};
 use crate::containers::release::plan::step::{Need, ONE_SHOTS_WAIT_MAX, Step};
 use crate::containers::release::plan::{Change, DATA_WARNING, Goal, Note, Origin, Plan, WayBack};
@@ -29,6 +30,7 @@ pub(super) fn of_release(
     if change.needs_start && !plan.options.is_immediate && generations.old_ones_have(&change.version) {
         notes.push(Note::Plain("the version is unchanged, so there is no rollout".to_owned()));
     }
+    notes.extend(missing_checks(situation, plan));
     notes.extend(about_replicas(situation, change));
     notes.extend(inherited_labels(situation));
     notes.extend(obstacles_to_declarations(situation, plan));
@@ -85,6 +87,19 @@ pub(super) fn of_rollback(
     }
     notes.extend(plan.has_data.then(|| Note::Warning(DATA_WARNING.to_owned())));
     notes
+}
+
+/// A proxy would pass without its back end. In a rollout, the gateways request the checks.
+fn missing_checks(Situation { snapshot, definition, .. }: &Situation<'_>, plan: &Plan) -> Option<Note> {
+    let labels = Labels::parse(&definition.labels, &[].into()).ok()??;
+    let is_tested = plan.judges && plan.steps.await_ready.iter().any(|step| matches!(step, Step::Probation));
+    (is_tested && labels.health == Some(HealthLabel::Tcp) && !snapshot.namespace.names_checks).then(|| {
+        Note::Plain(format!(
+            "No request tests this version, because it has `kenger.health: tcp`. If it speaks HTTP, name a path: \
+             kengerctl policy set {} --check PATH",
+            labels.namespace
+        ))
+    })
 }
 
 /// Someone may have scaled the service with `--scale`, which the file does not show.

@@ -6,7 +6,7 @@ use kenger_types::{Node, NodeStatus, ServiceVersion, Share};
 
 use crate::Result;
 use crate::containers::metadata;
-use crate::containers::release::session::Session;
+use crate::containers::release::session::{Session, names_checks};
 use crate::containers::release::snapshot::{Namespace, Rollout};
 use crate::driver::conflict::objection_to_abort;
 use crate::driver::registry::Registry;
@@ -24,6 +24,8 @@ pub(super) async fn read(
     };
     let shares = namespace.split.iter().flat_map(|split| split.shares.iter());
     let rollouts = registry.rollouts().await?;
+    let policy = registry.client.resource::<Policy>(registry.namespace.as_str()).await?;
+    let policy = policy.map(|policy| policy.spec).unwrap_or_default();
     let is_of_agent =
         |node: &Node| node.status == NodeStatus::Online && node.metadata.get(metadata::AGENT).is_some();
 
@@ -46,8 +48,9 @@ pub(super) async fn read(
         defeat: version.and_then(|version| defeat(&rollouts, version.as_str())),
         rollouts: rollouts.into_iter().map(summary).collect(),
         runs_elsewhere: other_nodes.iter().any(is_of_agent),
+        names_checks: names_checks(&policy),
         // A rollback has no canary, and must not wait for a silent gateway.
-        lacks_gateway: !request.rollback && lacks_gateway(registry).await?,
+        lacks_gateway: !request.rollback && lacks_gateway(registry, policy).await?,
         lacks_route: registry.routes().await?.is_empty(),
     })
 }
@@ -57,9 +60,7 @@ fn summary(rollout: kenger_types::rollout::Rollout) -> Rollout {
 }
 
 /// The leader would reject a canary for this reason, but only after its containers have been created.
-async fn lacks_gateway(registry: &Registry) -> Result<bool> {
-    let policy = registry.client.resource::<Policy>(registry.namespace.as_str()).await?;
-    let mut policy = policy.map(|policy| policy.spec).unwrap_or_default();
+async fn lacks_gateway(registry: &Registry, mut policy: Policy) -> Result<bool> {
     // The release will turn on automatic rollouts, which have a default check.
     policy.rollout.auto.get_or_insert(true);
     let defaults = policy.rollout_defaults();

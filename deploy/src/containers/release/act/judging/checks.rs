@@ -21,7 +21,7 @@ use crate::containers::container::Container;
 use crate::containers::labels::{HealthLabel, Labels};
 use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::records::Findings;
-use crate::containers::release::session::Session;
+use crate::containers::release::session::{Session, names_checks};
 use crate::process::env::host_name;
 use crate::process::terminal::warn;
 
@@ -105,10 +105,11 @@ async fn visit<T: Default>(
     ask: impl AsyncFnOnce(&Checks, SocketAddr) -> T,
 ) -> Result<T> {
     let labels = Labels::parse(&container.config.labels, &BTreeMap::new()).ok().flatten();
-    let Some(labels) = labels.filter(|labels| labels.health != Some(HealthLabel::Tcp)) else {
-        return Ok(T::default());
-    };
+    let Some(labels) = labels else { return Ok(T::default()) };
     let checks = Checks::read(session).await?;
+    if labels.health == Some(HealthLabel::Tcp) && !checks.are_named {
+        return Ok(T::default());
+    }
 
     let mut networks = container.network_settings.networks.iter();
     let Some((network, ip)) = networks.find_map(|(name, endpoint)| Some((name, endpoint.address()?))) else {
@@ -133,6 +134,8 @@ async fn visit<T: Default>(
 
 struct Checks {
     options: RolloutOptions,
+    /// An operator has chosen them, so the server speaks HTTP whatever its health check is.
+    are_named: bool,
     /// The value of the header `Host`.
     host: Option<String>,
 }
@@ -154,8 +157,9 @@ impl Checks {
         let labels = proxies.filter_map(|(_, proxy)| Labels::parse(&proxy.labels, &BTreeMap::new()).ok()?);
         routes.extend(labels.flat_map(|labels| labels.routes));
         let routed = routes.iter().find_map(|route| route.host.dns_name().map(str::to_owned));
+        let are_named = names_checks(&policy);
         let host = policy.health.host.map(|host| host.as_str().to_owned()).or(routed);
-        Ok(Self { options: request.options(), host })
+        Ok(Self { options: request.options(), are_named, host })
     }
 
     async fn request_all(&self, address: SocketAddr) -> Findings {
