@@ -17,6 +17,8 @@ use crate::output::{Format, Output};
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 /// The verdict and the time left are printed this often, so that a CI log shows what it waits for.
 const VERDICT_INTERVAL: Duration = Duration::from_secs(10);
+/// The same while the rollout is blocked, and its verdict stands. CI services end a job that is silent for ten minutes.
+const BLOCKED_VERDICT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Waits for the end of a rollout, by default of the last one.
 pub(super) async fn wait(
@@ -82,8 +84,7 @@ impl Progress {
             lines.lines().for_each(|line| self.output.remark(&format!("  {line}")));
             self.has_suggested = true;
         }
-        let is_new_hold = has_changed && rollout.state == RolloutState::Blocked;
-        if (is_new_hold || self.printed_at.elapsed() >= VERDICT_INTERVAL)
+        if is_verdict_due(rollout.state, has_changed, self.printed_at.elapsed())
             && let Some(verdict) = verdict(&rollout, &rollout.extension)
         {
             let left = rollout
@@ -109,6 +110,13 @@ impl Progress {
     }
 }
 
+fn is_verdict_due(state: RolloutState, has_changed: bool, since_last: Duration) -> bool {
+    match state {
+        RolloutState::Blocked => has_changed || since_last >= BLOCKED_VERDICT_INTERVAL,
+        _ => since_last >= VERDICT_INTERVAL,
+    }
+}
+
 fn failure(ns: &NamespaceName, rollout: &Rollout) -> CommandError {
     let Rollout { to, state, with, .. } = rollout;
     let again = if with.is_empty() {
@@ -117,4 +125,19 @@ fn failure(ns: &NamespaceName, rollout: &Rollout) -> CommandError {
         "; to try again, add `--again`".to_owned()
     };
     CommandError::RolloutFailed(format!("{} was {state}{again}", to.label()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_blocked_rollout_shows_its_verdict_once_and_then_rarely() {
+        let after =
+            |seconds, state, has_changed| is_verdict_due(state, has_changed, Duration::from_secs(seconds));
+        assert!(after(0, RolloutState::Blocked, true));
+        assert!(!after(120, RolloutState::Blocked, false));
+        assert!(after(300, RolloutState::Blocked, false));
+        assert!(after(10, RolloutState::Running, false));
+    }
 }
