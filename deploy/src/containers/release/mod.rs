@@ -113,7 +113,10 @@ async fn run_session<'a>(
     }
     let result = release(&mut session, holds, &mut records).await;
     act::tidy_up(&session.service, &mut records).await;
-    if !request.rollback && matches!(result, Err(CommandError::RolloutFailed(_))) {
+    if !request.rollback
+        && matches!(result, Err(CommandError::RolloutFailed(_)))
+        && !session.service.is_edited(&[&request.service]).await
+    {
         warn(&format!(
             "the Compose file still names this version; {}, or `docker compose up` starts it without a rollout",
             session.service.undo_advice()

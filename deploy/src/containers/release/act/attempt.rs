@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::edits::Edits;
 use super::judging::crash_loop::Patience;
 use super::judging::crashes::Watch;
 use super::judging::reaction::Progress;
@@ -38,6 +39,7 @@ pub(super) struct Attempt<'a> {
     pub(super) way_back: Option<Unfinished>,
 
     pub(super) progress: Progress,
+    pub(super) edits: Edits,
     /// A dependency runs the new version, but has not become healthy. It may be migrating.
     pub(super) has_late_dependency: bool,
     /// The containers of an interrupted command's jobs, which this one has seen to their end.
@@ -81,6 +83,7 @@ impl<'a> Attempt<'a> {
             [plan.companions.one_shots.as_slice(), &plan.bookkeeping.guessed_jobs].concat();
         started_one_shots.retain(|name| target.is_none() && !plan.steps.would_start(name));
         Ok(Self {
+            edits: if target.is_none() { Edits::new(plan) } else { Edits::default() },
             plan,
             seen,
             session,
@@ -152,7 +155,8 @@ impl<'a> Attempt<'a> {
         let record = |name: &String| self.way_back.as_ref()?.previous.companions.get(name)?.as_ref();
         let was_working =
             |record: &Previous| !record.was_crashing && record.model().is_ok_and(|model| model.is_active());
-        names.iter().filter(|name| record(name).is_some_and(was_working)).cloned().collect()
+        let changed = names.iter().filter(|name| !self.edits.still_old.contains(name));
+        changed.filter(|name| record(name).is_some_and(was_working)).cloned().collect()
     }
 
     pub(super) async fn watch_companions(&self, names: &[String]) -> Result<Watch> {

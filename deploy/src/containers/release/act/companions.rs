@@ -16,11 +16,9 @@ pub(super) async fn stop(service: &Service<'_>, names: &[String]) -> Result<()> 
     service.apply("stop", &active).await
 }
 
-/// Lets Compose replace those that differ from the file, and start all. What they depend on must run.
-pub(super) async fn update(service: &Service<'_>, names: &[String]) -> Result<()> {
-    say(&format!("updating {}", names.join(", ")));
+/// Lets Compose replace those that differ from the file, and starts none.
+pub(super) async fn create(service: &Service<'_>, names: &[String]) -> Result<()> {
     let all = service.containers_of_all(names).await?;
-    let mut scales = Vec::new();
     for name in names {
         let existing = Vec::from_iter(all.iter().filter(|container| container.service() == name));
         let mut is_stranded = false;
@@ -32,9 +30,15 @@ pub(super) async fn update(service: &Service<'_>, names: &[String]) -> Result<()
         service
             .create_containers(name, &[LOCAL_IMAGE, &[&scale(name, count)], force.as_slice()].concat())
             .await?;
-        scales.push((name.as_str(), count));
     }
-    start(service, scales).await
+    Ok(())
+}
+
+/// Lets Compose start their containers. What they depend on must run.
+pub(super) async fn start_all(service: &Service<'_>, names: &[String]) -> Result<()> {
+    let all = service.containers_of_all(names).await?;
+    let count = |name: &str| all.iter().filter(|container| container.service() == name).count();
+    start(service, names.iter().map(|name| (name.as_str(), count(name))).collect()).await
 }
 
 /// `scales` has the services, each with the number of its containers.
@@ -129,7 +133,12 @@ async fn restore_one(service: &Service<'_>, record: &Previous) -> Result<()> {
 async fn keep_running(service: &Service<'_>, name: &str) -> Result<()> {
     let existing = service.containers_of(name).await?;
     match existing.first() {
-        Some(first) if service.has_lost_host(first).await? => update(service, &[name.to_owned()]).await,
+        Some(first) if service.has_lost_host(first).await? => {
+            say(&format!("updating {name}"));
+            let names = [name.to_owned()];
+            create(service, &names).await?;
+            start_all(service, &names).await
+        }
         _ => hooks::start(&service.other(name), &existing).await.map(drop),
     }
 }

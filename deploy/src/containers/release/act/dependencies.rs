@@ -7,16 +7,16 @@ use std::slice;
 use tokio::time::{Instant, sleep};
 
 use super::attempt::Attempt;
-use super::companions;
 use super::judging::crash_loop::{CrashLoop, Outcome};
 use super::judging::failure::{Failure, exit_of};
 use super::judging::readiness::recovery_timeout;
+use super::{creation, edits};
+use crate::Result;
 use crate::containers::container::{Container, HealthStatus};
 use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::docker::service::Service;
 use crate::containers::release::plan::step::{Action, JOB_RESTARTS_MAX, Need};
 use crate::process::terminal::{say, warn};
-use crate::{CommandError, Result};
 
 pub(super) async fn await_earlier_jobs(attempt: &mut Attempt<'_>, containers: &[String]) -> Result<()> {
     for name in containers {
@@ -28,17 +28,6 @@ pub(super) async fn await_earlier_jobs(attempt: &mut Attempt<'_>, containers: &[
         sleep(POLL_INTERVAL).await;
     }
     Ok(())
-}
-
-pub(super) async fn create(service: &Service<'_>, Need { name, dependency, action }: &Need) -> Result<()> {
-    let keep = (*action == Action::Start).then_some("--no-recreate");
-    match service.create_containers(name, keep.as_slice()).await {
-        Err(error) if dependency.is_required() => Err(CommandError::RolloutFailed(format!(
-            "cannot create a container of {name}: {}",
-            error.describe().0
-        ))),
-        _ => Ok(()),
-    }
 }
 
 pub(super) async fn start(attempt: &mut Attempt<'_>, need: &Need) -> Result<Option<Failure>> {
@@ -53,12 +42,16 @@ pub(super) async fn start(attempt: &mut Attempt<'_>, need: &Need) -> Result<Opti
     if need.action == Action::Launch {
         attempt.started_one_shots.push(name.clone());
     }
+    if need.action == Action::Replace && attempt.edits.is_pending(name) {
+        edits::reject(attempt).await?;
+    }
     let started = if need.action == Action::Replace {
-        companions::update(service, slice::from_ref(name)).await
+        creation::update(attempt, slice::from_ref(name)).await
     } else {
         say(&format!("running {name}"));
-        service.up(name, &["--detach", "--no-recreate"]).await
+        creation::start_dependency(attempt, name).await
     };
+    attempt.edits.may_have_migrated |= need.action != Action::Start;
     let failure =
         started.err().map(|error| Failure::new(format!("{name} did not start: {}", error.describe().0)));
     Ok(unless_optional(need, failure))

@@ -7,7 +7,8 @@
 //! | [`phases`] | hands the steps to the [`driver`](crate::driver), which steers the rollout between them |
 //! | [`steps`], [`way_back`] | performs each step, and repeats one that came too early · undoes a failed attempt |
 //! | [`dependencies`], [`one_shots`], [`canary`], [`probation`], [`neighbors`], [`report`], [`recording`] | the longer steps |
-//! | [`attempt`] | how far the plan has come |
+//! | [`creation`] | creates and starts containers from the file |
+//! | [`attempt`], [`edits`] | how far the plan has come · whether the file still says the same |
 //! | [`companions`], [`hooks`] | the commands for other services |
 //! | [`judging`] | has the new version failed, and what becomes of it then? |
 //! | [`traffic`] | how do requests wait, and leave a container? |
@@ -15,7 +16,9 @@
 mod attempt;
 mod canary;
 mod companions;
+mod creation;
 mod dependencies;
+mod edits;
 mod hooks;
 mod judging;
 mod neighbors;

@@ -3,7 +3,7 @@
 use tokio::time::{Instant, sleep};
 
 use super::attempt::Attempt;
-use super::companions;
+use super::creation;
 use super::judging::crashes;
 use super::judging::reaction::Progress;
 use super::traffic::drain;
@@ -18,9 +18,10 @@ use crate::process::terminal::{remark, say, warn};
 
 pub(super) async fn start(attempt: &mut Attempt<'_>, services: &[String]) -> Result<()> {
     attempt.started_one_shots.extend_from_slice(services);
-    if let Err(error) = companions::update(attempt.service(), services).await {
+    if let Err(error) = creation::update(attempt, services).await {
         warn(&format!("{} did not start: {}", services.join(", "), error.describe().0));
     }
+    attempt.edits.may_have_migrated |= services.iter().any(|name| !attempt.edits.still_old.contains(name));
     if attempt.progress == Progress::Ready {
         attempt.late_one_shots = find_late(attempt, &[]).await?;
     }

@@ -10,10 +10,11 @@ use super::attempt::Attempt;
 use super::judging::failure::Failure;
 use super::judging::reaction::{Progress, Reaction, react};
 use super::judging::readiness::{Restarts, Startup};
-use super::{neighbors, one_shots, recording, report, steps, way_back};
+use super::{edits, neighbors, one_shots, recording, report, steps, way_back};
 use crate::containers::container::Container;
 use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::docker::service::names;
+use crate::containers::release::plan::step::Step;
 use crate::containers::release::plan::{Caution, Change, DATA_WARNING};
 use crate::containers::release::session::is_node_of;
 use crate::containers::{labels, metadata};
@@ -57,7 +58,7 @@ impl Backend for Attempt<'_> {
 
     async fn make_room(&mut self) -> Result<()> {
         let steps = &self.plan.steps.make_room;
-        if !steps.is_empty() {
+        if steps.iter().any(|step| !matches!(step, Step::CreateAhead(_))) {
             self.service().host.defer_signals().await?;
         }
         steps::run(self, steps).await.map(drop)
@@ -116,6 +117,7 @@ impl Backend for Attempt<'_> {
             )));
         }
 
+        edits::report(self)?;
         recording::note_end(self).await?;
         if let Err(error) = report::name_what_is_left(self).await {
             warn(&error.describe().0);
@@ -142,6 +144,14 @@ impl Backend for Attempt<'_> {
     }
 
     async fn must_keep_running(&mut self) -> Result<Option<String>> {
+        if self.edits.has_given_up && self.edits.may_have_migrated {
+            return Ok(Some(format!(
+                "Its migration may have run, but {} is still old. Run this command again to release what the file names now. {}",
+                self.plan.change.service,
+                way_back::advice(self)
+            )));
+        }
+
         let is_active = self.has_late_dependency
             || self.service().refresh(&self.new).await?.iter().any(Container::is_active);
         self.progress = match (self.progress, is_active) {

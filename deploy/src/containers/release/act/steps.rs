@@ -7,9 +7,9 @@ use super::judging::failure::Failure;
 use super::judging::reaction::Progress;
 use super::judging::visitors::Visitors;
 use super::traffic::drain;
-use super::{canary, companions, dependencies, hooks, neighbors, one_shots, probation};
+use super::{canary, companions, creation, dependencies, hooks, neighbors, one_shots, probation};
 use crate::containers::container::Container;
-use crate::containers::release::docker::service::{LOCAL_IMAGE, names};
+use crate::containers::release::docker::service::names;
 use crate::containers::release::plan::Change;
 use crate::containers::release::plan::step::{Action, Need, Step};
 use crate::containers::release::project::definition::Order;
@@ -116,8 +116,8 @@ async fn perform(attempt: &mut Attempt<'_>, step: &Step) -> Result<Option<Failur
     let service = attempt.service();
     match step {
         Step::AwaitEarlierJobs(containers) => dependencies::await_earlier_jobs(attempt, containers).await?,
-        Step::CreateBeside(count) => create_beside(attempt, *count).await?,
-        Step::CreateDependency(need) => dependencies::create(service, need).await?,
+        Step::CreateBeside(count) => creation::create_beside(attempt, *count).await?,
+        Step::CreateDependencies(needs) => creation::create_dependencies(attempt, needs).await?,
         // Visitors may be failing until a rollback has ended.
         Step::CountVisitors if attempt.is_rollback() => {
             attempt.visitors =
@@ -137,6 +137,7 @@ async fn perform(attempt: &mut Attempt<'_>, step: &Step) -> Result<Option<Failur
         }
         Step::StopOld => service.apply("stop", &attempt.old).await?,
         Step::StopCompanions(names) => companions::stop(service, names).await?,
+        Step::CreateAhead(names) => creation::create_ahead(attempt, names).await?,
 
         Step::StartDependency(need) => return dependencies::start(attempt, need).await,
         Step::AwaitDependency(need) => return dependencies::await_condition(attempt, need).await,
@@ -179,20 +180,13 @@ async fn perform(attempt: &mut Attempt<'_>, step: &Step) -> Result<Option<Failur
     Ok(None)
 }
 
-async fn create_beside(attempt: &mut Attempt<'_>, count: usize) -> Result<()> {
-    let service = attempt.service();
-    let existing = [attempt.new.as_slice(), &attempt.old].concat();
-    attempt.new.extend(match &attempt.target {
-        Some(record) => record.create_beside(service, &existing, count).await?,
-        None => service.create_beside(&existing, count, LOCAL_IMAGE).await?,
-    });
-    Ok(())
-}
-
 async fn start(attempt: &mut Attempt<'_>) -> Result<Option<Failure>> {
     let Change { namespace, version, .. } = &attempt.plan.change;
     say(&format!("starting {namespace} {version}"));
     let started = start_containers(attempt).await;
+    if attempt.edits.has_given_up {
+        return started.map(|()| None);
+    }
 
     let mut new = attempt.service().containers().await?;
     // A rollback may have restarted old ones.
@@ -216,14 +210,12 @@ async fn start(attempt: &mut Attempt<'_>) -> Result<Option<Failure>> {
     Ok(Some(Failure { culprit: attempt.new.first().cloned(), ..Failure::new(problem) }))
 }
 
-async fn start_containers(attempt: &Attempt<'_>) -> Result<()> {
+async fn start_containers(attempt: &mut Attempt<'_>) -> Result<()> {
     let service = attempt.service();
-    let Attempt { plan, target, new, old, .. } = attempt;
-    match (plan.change.order, target) {
-        (Order::StartFirst, None) => service.start_beside(new, old).await,
-        (Order::StartFirst, Some(_)) => hooks::start(service, new).await.map(drop),
-        (Order::StopFirst, None) => service.replace(old, plan.change.replicas).await,
-        (Order::StopFirst, Some(record)) => {
+    match (&attempt.target, attempt.plan.change.order) {
+        (None, _) => creation::start_service(attempt).await,
+        (Some(_), Order::StartFirst) => hooks::start(service, &attempt.new).await.map(drop),
+        (Some(record), Order::StopFirst) => {
             record.take_over(service).await?;
             hooks::start(service, &service.containers().await?).await.map(drop)
         }
@@ -243,7 +235,7 @@ async fn await_ready(attempt: &mut Attempt<'_>) -> Result<Option<Failure>> {
     Ok(None)
 }
 
-async fn follow(attempt: &Attempt<'_>, names: &[String]) -> Result<()> {
+async fn follow(attempt: &mut Attempt<'_>, names: &[String]) -> Result<()> {
     // Ctrl-C between their stop and their start would leave them down.
     attempt.service().host.defer_signals().await?;
     give_version(attempt, names).await.map_err(|error| {
@@ -256,9 +248,9 @@ async fn follow(attempt: &Attempt<'_>, names: &[String]) -> Result<()> {
     })
 }
 
-async fn give_version(attempt: &Attempt<'_>, names: &[String]) -> Result<()> {
+async fn give_version(attempt: &mut Attempt<'_>, names: &[String]) -> Result<()> {
     match attempt.target.as_ref() {
-        None => companions::update(attempt.service(), names).await?,
+        None => creation::update(attempt, names).await?,
         target => companions::restore(attempt.service(), names, target).await,
     }
     Ok(())

@@ -329,8 +329,11 @@ fn unknowns(Situation { request, snapshot, project, service, .. }: &Situation<'_
             project.image_of(name)
         )
     });
-    let jobs = plan.steps.setup.iter().filter_map(|step| {
-        let Step::CreateDependency(Need { name, .. }) = step else { return None };
+    let needs = plan.steps.setup.iter().flat_map(|step| match step {
+        Step::CreateDependencies(needs) => needs.as_slice(),
+        _ => &[],
+    });
+    let jobs = needs.filter_map(|Need { name, .. }| {
         let image = project.image_of(name);
         (snapshot.image_id_of(name).is_none() && image != project.image_of(service))
             .then(|| format!("Unknown without a pull or build of {image}: whether {name} can start"))

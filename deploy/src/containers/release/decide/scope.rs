@@ -229,7 +229,8 @@ fn runs_again(
             && (has_run_for_version || reason == Reason::Guess(Guess::RanOutOfMemory))
     } else {
         let is_retry = has_run_for_version && !situation.existing.iter().any(|own| own.has_version(version));
-        has_failed || is_retry || containers.is_empty() || situation.is_outdated(name)
+        let has_never_run = containers.iter().all(|container| !container.has_started());
+        has_failed || is_retry || has_never_run || situation.is_outdated(name)
     }
 }
 

@@ -18,6 +18,7 @@ pub(super) fn of_release(
     let mut schedule = Schedule::new(situation, scope, change);
     schedule.steps.has_canary = has_canary;
     schedule.one_shots = pending_one_shots(situation, &scope.companions);
+    schedule.all_one_shots = schedule.one_shots.iter().map(|(name, _)| name.clone()).collect();
 
     // A migration may have changed although the service has not, so `docker compose up` runs the jobs each time.
     if change.needs_start || change.is_idle() {
@@ -108,6 +109,8 @@ struct Schedule<'a> {
     change: &'a Change,
     /// Those that no step starts yet.
     one_shots: Vec<(String, Moment)>,
+    /// All that this command starts.
+    all_one_shots: Vec<String>,
     steps: Steps,
 }
 
@@ -117,7 +120,15 @@ impl<'a> Schedule<'a> {
         Scope { companions, needs, .. }: &'a Scope,
         change: &'a Change,
     ) -> Self {
-        Self { situation, companions, needs, change, one_shots: Vec::new(), steps: Steps::default() }
+        Self {
+            situation,
+            companions,
+            needs,
+            change,
+            one_shots: Vec::new(),
+            all_one_shots: Vec::new(),
+            steps: Steps::default(),
+        }
     }
 
     fn set_up(&mut self) {
@@ -139,7 +150,7 @@ impl<'a> Schedule<'a> {
             .needs
             .iter()
             .filter(|need| matches!(need.action, Action::Start | Action::Run | Action::Launch));
-        self.steps.setup.extend(created.cloned().map(Step::CreateDependency));
+        self.steps.setup.push(Step::CreateDependencies(created.cloned().collect()));
     }
 
     fn run_jobs(&mut self) {
@@ -172,9 +183,7 @@ impl<'a> Schedule<'a> {
         let Situation { project, service, request, .. } = self.situation;
         let Change { needs_start, replaces, .. } = *self.change;
         if needs_start {
-            if replaces {
-                self.steps.make_room = self.make_room();
-            }
+            self.steps.make_room = self.make_room();
             let first = match request.rollback {
                 true => Step::RestoreDependencies(self.companions.dependencies.clone()),
                 false => self.start_one_shots(Moment::BeforeStart),
@@ -200,26 +209,44 @@ impl<'a> Schedule<'a> {
     }
 
     fn make_room(&self) -> Vec<Step> {
+        let Situation { request, service, .. } = self.situation;
         let Companions { dependencies, sidecars, workers, .. } = self.companions;
+        let migrates =
+            self.steps.has_jobs() || self.one_shots.iter().any(|(_, moment)| *moment == Moment::BeforeStart);
+        let own = [(*service).to_owned()];
         if self.change.old.is_empty() {
-            return vec![Step::HoldRequests];
+            let created = migrates.then(|| Step::CreateAhead([&own[..], &self.all_one_shots].concat()));
+            return self.change.replaces.then_some(Step::HoldRequests).into_iter().chain(created).collect();
         }
+
         let drain = [Step::HoldRequests, Step::DrainOld, Step::StopCompanions(sidecars.clone())];
-        if self.situation.request.rollback {
+        if request.rollback {
             // The workers stay until the last visitor has left, because only they know the tasks of their version.
             return drain.into_iter().chain([Step::StopOld]).collect();
         }
 
-        let mut steps = vec![Step::StopWorkers(workers.clone())];
+        // No request waits while the early ones are created.
+        let (early, late): (_, Vec<_>) =
+            workers.iter().chain(&self.all_one_shots).cloned().partition(|name| self.stands_alone(name));
+        let mut steps = vec![Step::StopWorkers(workers.clone()), Step::CreateAhead(early)];
         steps.extend(drain);
         // Otherwise Compose stops them as it replaces them. That is the shortest gap for callers that bypass the gateways.
-        if self.steps.has_jobs() || self.one_shots.iter().any(|(_, moment)| *moment == Moment::BeforeStart) {
-            steps.push(Step::StopOld);
-        }
+        steps.extend(migrates.then_some(Step::StopOld));
+
         // The requests in flight may have needed these. One that an earlier command has replaced may be migrating.
-        let outdated = dependencies.iter().filter(|name| !self.situation.is_current(name));
-        steps.push(Step::StopCompanions(outdated.cloned().collect()));
+        let outdated =
+            Vec::from_iter(dependencies.iter().filter(|name| !self.situation.is_current(name)).cloned());
+        steps.push(Step::StopCompanions(outdated.clone()));
+        steps.extend(migrates.then(|| Step::CreateAhead([&outdated, &own[..], sidecars, &late].concat())));
         steps
+    }
+
+    /// Returns true if a companion can be created before the service and the other companions.
+    fn stands_alone(&self, name: &str) -> bool {
+        let Situation { project, service, .. } = self.situation;
+        let changes = |other: &str| other == *service || self.companions.contains(other);
+        !project.definition(name).refers_to_containers()
+            && !project.dependencies_of(name).iter().any(|(needed, _)| changes(needed))
     }
 
     /// The new containers start beside the old ones, and the companions follow the winner.
@@ -232,6 +259,7 @@ impl<'a> Schedule<'a> {
 
         let mut start = Vec::new();
         if self.change.needs_start {
+            self.steps.make_room.push(Step::CreateAhead(self.all_one_shots.clone()));
             start.push(self.start_one_shots(Moment::BeforeStart));
             let started =
                 awaited.extract_if(.., |name| self.one_shots.iter().all(|(pending, _)| pending != name));

@@ -68,11 +68,17 @@ impl<'a> Service<'a> {
     }
 
     /// A service that Compose cannot read, for example without its `env_file`, does not prevent this one's release.
-    async fn read_project(&self, names: &[&str]) -> Project {
+    pub(crate) async fn read_project(&self, names: &[&str]) -> Project {
         let command = self.flags.command(&[&["config", "--format=json"], names].concat());
         let output = self.host.docker_quietly(&command).await.unwrap_or_default();
         // Warnings precede it.
         output.find("{\n").and_then(|start| Project::parse(&output[start..]).ok()).unwrap_or_default()
+    }
+
+    /// Returns true if the file no longer says the same about one of the services, or cannot be read.
+    pub(crate) async fn is_edited(&self, names: &[&str]) -> bool {
+        let now = self.read_project(names).await;
+        names.iter().any(|name| now.models.get(*name) != self.project.models.get(*name))
     }
 
     /// Returns another service of the project.
@@ -236,13 +242,18 @@ impl<'a> Service<'a> {
 
     /// Lets Compose stop and replace the `old` containers, hand their anonymous volumes over, run the hooks, and start `count`.
     pub(crate) async fn replace(&self, old: &[Container], count: usize) -> Result<()> {
-        let scale = scale(self.name, count);
-        let mut recreate = if old.is_empty() { "--no-recreate" } else { "--force-recreate" };
+        let mut recreate = recreate_flag(old);
         if self.has_two_hashes(self.name) {
-            self.create_containers(self.name, &[LOCAL_IMAGE, &[recreate, &scale]].concat()).await?;
+            self.create_in_place(old, count).await?;
             recreate = "--no-recreate";
         }
-        self.up(self.name, &["--detach", recreate, &scale]).await
+        self.up(self.name, &["--detach", recreate, &scale(self.name, count)]).await
+    }
+
+    /// As [`Self::replace`], but starts nothing.
+    pub(crate) async fn create_in_place(&self, old: &[Container], count: usize) -> Result<()> {
+        let flags = [recreate_flag(old), &scale(self.name, count)];
+        self.create_containers(self.name, &[LOCAL_IMAGE, &flags].concat()).await
     }
 
     /// Runs `docker compose up` for one service alone.
@@ -286,6 +297,10 @@ impl<'a> Service<'a> {
             Err(_) => format!("the log of {name} cannot be read"),
         }
     }
+}
+
+fn recreate_flag(old: &[Container]) -> &'static str {
+    if old.is_empty() { "--no-recreate" } else { "--force-recreate" }
 }
 
 fn filter(label: &str, value: &str) -> String {

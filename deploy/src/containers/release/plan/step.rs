@@ -60,8 +60,8 @@ pub(crate) enum Step {
     AwaitEarlierJobs(Vec<String>),
     /// Creates this many new containers beside the old ones.
     CreateBeside(usize),
-    /// Pulls or builds its image too, while the old version still serves.
-    CreateDependency(Need),
+    /// Pulls or builds their images too, while the old version still serves.
+    CreateDependencies(Vec<Need>),
     /// Notes the requests that the version has had before this command.
     CountVisitors,
 
@@ -71,6 +71,8 @@ pub(crate) enum Step {
     DrainOld,
     StopOld,
     StopCompanions(Vec<String>),
+    /// Replaces their containers, and starts none. They then get the planned version, whatever is edited during the jobs.
+    CreateAhead(Vec<String>),
 
     StartDependency(Need),
     AwaitDependency(Need),
@@ -107,12 +109,14 @@ impl Step {
             Self::AwaitEarlierJobs(names)
             | Self::StopWorkers(names)
             | Self::StopCompanions(names)
+            | Self::CreateAhead(names)
             | Self::RestoreDependencies(names)
             | Self::StartOneShots(names)
             | Self::AwaitOneShots(names)
             | Self::BringAlong(names)
             | Self::Follow(names)
             | Self::WatchCompanions(names) => names.is_empty(),
+            Self::CreateDependencies(needs) => needs.is_empty(),
             Self::CreateBeside(count) => *count == 0,
             _ => false,
         }

@@ -84,7 +84,11 @@ impl Plan {
         let update = if matches!(self.goal, Goal::Rollback(_)) { "restore" } else { "update" };
 
         Some(match step {
-            Step::CreateBeside(_) | Step::CreateDependency(_) | Step::CountVisitors | Step::ExposeCanary => {
+            Step::CreateBeside(_)
+            | Step::CreateDependencies(_)
+            | Step::CreateAhead(_)
+            | Step::CountVisitors
+            | Step::ExposeCanary => {
                 return None;
             }
             Step::AwaitEarlierJobs(names) => format!("let {} end", names.join(", ")),

@@ -2,3 +2,4 @@
 
 pub(super) mod definition;
 pub(super) mod graph;
+pub(super) mod model;
