@@ -30,10 +30,10 @@ async fn from_one_off(service: &Service<'_>, all: &[Container]) -> Result<Contai
         host.docker_unchecked(&remove).await?;
     }
 
-    // The engine would fill an empty named volume from the image, and change its owner. So anonymous ones stand in for them.
     let named = Vec::from_iter(named_volumes(service));
+    let stand_ins = Vec::from_iter(named.iter().filter_map(|(volume, _)| stand_in(volume)));
     let mut run = vec!["run", "--detach", "--no-deps", "--quiet-pull", UNKNOWN_USER, "--name", &name];
-    run.extend(named.iter().flat_map(|(volume, _)| ["--volume", &volume.target]));
+    run.extend(stand_ins.iter().flat_map(|stand_in| ["--volume", stand_in]));
     run.push(service.name);
     let run = service.flags.command(&run);
     let output = if service.definition.post_start.is_empty() {
@@ -59,6 +59,18 @@ async fn from_one_off(service: &Service<'_>, all: &[Container]) -> Result<Contai
         }
     }
     Ok(sample)
+}
+
+/// Returns the `--volume` that keeps the engine from filling an empty volume from the image, and from changing its owner.
+fn stand_in(volume: &Volume) -> Option<String> {
+    match &volume.source {
+        _ if volume.options.nocopy => None,
+        // The target may be a file, from which the engine could not fill an anonymous volume.
+        Some(source) if !volume.options.subpath.is_empty() => {
+            Some(format!("{source}:{}:nocopy", volume.target))
+        }
+        _ => Some(volume.target.clone()),
+    }
 }
 
 /// Returns each with the engine's name. `--volume` cannot express a path with a colon.

@@ -122,6 +122,15 @@ pub(crate) struct Volume {
     pub(crate) source: Option<String>,
     pub(crate) target: String,
     read_only: bool,
+    #[serde(rename = "volume")]
+    pub(crate) options: VolumeOptions,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct VolumeOptions {
+    pub(crate) nocopy: bool,
+    pub(crate) subpath: String,
 }
 
 impl Volume {
