@@ -5,7 +5,7 @@ use tokio::time::sleep;
 use super::hooks;
 use crate::containers::container::{Container, HealthStatus};
 use crate::containers::release::docker::host::POLL_INTERVAL;
-use crate::containers::release::docker::service::{LOCAL_IMAGE, Service, at_scale, scale};
+use crate::containers::release::docker::service::{LOCAL_IMAGE, Service, UP, at_scale, scale};
 use crate::containers::release::records::previous::Previous;
 use crate::process::terminal::{say, warn};
 use crate::{CommandError, Result};
@@ -50,7 +50,7 @@ async fn start<'a>(service: &Service<'a>, mut scales: Vec<(&'a str, usize)>) -> 
     }
 
     let arguments = at_scale(&scales);
-    let flags = ["--progress=quiet", "up", "--no-deps", "--detach", "--no-recreate"];
+    let flags = [&["--progress=quiet"], UP, &["--no-deps", "--detach", "--no-recreate"]].concat();
     service
         .compose(&[&flags, LOCAL_IMAGE, &Vec::from_iter(arguments.iter().map(String::as_str))].concat())
         .await

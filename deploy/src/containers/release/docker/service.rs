@@ -15,6 +15,8 @@ use crate::containers::version;
 use crate::{CommandError, Result};
 
 const LOG_LINES: &str = "20";
+/// `COMPOSE_REMOVE_ORPHANS` would make each `up` remove containers that no plan has named.
+pub(crate) const UP: &[&str] = &["up", "--remove-orphans=false"];
 pub(crate) const NO_DEPS: &str = "--no-deps";
 /// Before this release of Compose, `--no-deps` changes a container's `config-hash`, so that the next plain `up` replaces it.
 const STABLE_HASH_SINCE: [u32; 3] = [2, 29, 3];
@@ -199,7 +201,7 @@ impl<'a> Service<'a> {
     /// Runs `docker compose up --no-start` for one service, and disturbs no other. An old Compose gets no `--no-deps` unless it would
     /// then touch a dependency, such as an edited database.
     pub(crate) async fn create_containers(&self, service: &str, flags: &[&str]) -> Result<()> {
-        let mut command = [&["--progress=quiet", "up", "--no-start"], flags, &[service]].concat();
+        let mut command = [&["--progress=quiet"], UP, &["--no-start"], flags, &[service]].concat();
         if !self.has_two_hashes(service) || self.would_disturb_others(service, flags).await? {
             command.push(NO_DEPS);
         }
@@ -258,7 +260,7 @@ impl<'a> Service<'a> {
 
     /// Runs `docker compose up` for one service alone.
     pub(crate) async fn up(&self, service: &str, flags: &[&str]) -> Result<()> {
-        self.compose(&[&["--progress=quiet", "up", NO_DEPS], LOCAL_IMAGE, flags, &[service]].concat()).await
+        self.compose(&[&["--progress=quiet"], UP, &[NO_DEPS], LOCAL_IMAGE, flags, &[service]].concat()).await
     }
 
     pub(crate) async fn compose(&self, arguments: &[&str]) -> Result<()> {
