@@ -173,9 +173,9 @@ impl<'a> Service<'a> {
         count: usize,
     ) -> Result<Option<BTreeSet<String>>> {
         let scales = [(service, count)];
-        match self.dry_run(&scales, &[&[NO_DEPS], LOCAL_IMAGE].concat()).await?.recreated() {
+        match self.dry_run(&scales, &[NO_DEPS]).await?.recreated() {
             Some(alone) if !alone.is_empty() && self.has_two_hashes(service) => {
-                Ok(self.dry_run(&scales, LOCAL_IMAGE).await?.recreated().map(|plain| &plain & &alone))
+                Ok(self.dry_run(&scales, &[]).await?.recreated().map(|plain| &plain & &alone))
             }
             alone => Ok(alone),
         }

@@ -8,7 +8,7 @@ use super::engine::Inventory;
 use crate::Result;
 use crate::containers::container::Container;
 use crate::containers::release::docker::dry_run::DryRun;
-use crate::containers::release::docker::service::{LOCAL_IMAGE, NO_DEPS, Service};
+use crate::containers::release::docker::service::{NO_DEPS, Service};
 use crate::containers::release::snapshot::{Freshness, Instance};
 
 #[derive(Default)]
@@ -77,7 +77,7 @@ impl Forecast {
             return Ok(());
         }
 
-        let together = service.dry_run(scales, &[&[NO_DEPS], LOCAL_IMAGE].concat()).await?.recreated();
+        let together = service.dry_run(scales, &[NO_DEPS]).await?.recreated();
         for &(name, count) in scales {
             let own =
                 inventory.replicas_of(name).iter().map(|container| container.name().to_owned()).collect();
