@@ -52,29 +52,39 @@ pub(super) async fn prepare(
     preparation: &Preparation,
     seen: &Observation,
 ) -> Result<Option<Container>> {
-    let announce_fetch = |name| remark(&format!("pulling or building {}", service.project.image_of(name)));
     service.apply("rm", &seen.named(&preparation.leftovers)).await?;
     if let Some(image) = &preparation.endangered_image {
         // If a build has dropped it already, the way back makes a new image.
         let _ = images::tag(service, image, images::CURRENT).await;
     }
 
+    if let Some(maker) = &preparation.maker {
+        fetch(service, maker).await?;
+    }
     let mut taken = seen.sample.clone();
     if preparation.needs_sample {
-        if seen.snapshot.image_id_of(service.name).is_none() {
-            announce_fetch(service.name);
+        if seen.snapshot.image_id_of(service.name).is_none() && preparation.maker.is_none() {
+            announce_fetch(service, service.name);
         }
         taken = Some(sample::take(service, &seen.containers).await?);
     }
 
     for name in &preparation.fetches {
-        announce_fetch(name);
-        let command = if service.project.definition(name).build.is_some() { "build" } else { "pull" };
-        service.compose(&["--progress=quiet", command, name]).await.map_err(|error| {
-            CommandError::RolloutFailed(format!("cannot get the image of {name}: {}", error.describe().0))
-        })?;
+        fetch(service, name).await?;
     }
     Ok(taken)
+}
+
+fn announce_fetch(service: &Service<'_>, name: &str) {
+    remark(&format!("pulling or building {}", service.project.image_of(name)));
+}
+
+async fn fetch(service: &Service<'_>, name: &str) -> Result<()> {
+    announce_fetch(service, name);
+    let command = service.project.definition(name).fetch_command();
+    service.compose(&["--progress=quiet", command, name]).await.map_err(|error| {
+        CommandError::RolloutFailed(format!("cannot get the image of {name}: {}", error.describe().0))
+    })
 }
 
 pub(super) async fn carry_out(

@@ -198,8 +198,16 @@ fn preparation(situation: &Situation<'_>, scope: &Scope) -> Preparation {
     let mut fetched = BTreeSet::from([project.image_of(service)]);
     let mut fetches = [scope.companions.lasting(), scope.companions.one_shots.clone()].concat();
     fetches.retain(|name| snapshot.image_id_of(name).is_none() && fetched.insert(project.image_of(name)));
+
+    // The service may only use the image that another one builds.
+    let mut makers = scope.created().filter(|name| {
+        project.image_of(name) == project.image_of(service) && project.definition(name).fetches_image(true)
+    });
+    let leaves_it_to_others =
+        snapshot.image_id_of(service).is_none() && !situation.definition.fetches_image(true);
     Preparation {
         leftovers: situation.leftovers(),
+        maker: makers.next().filter(|_| leaves_it_to_others).cloned(),
         endangered_image: serving.map(|container| container.template.image.clone()),
         needs_sample,
         fetches,

@@ -54,6 +54,18 @@ impl Inventory {
         Ok(())
     }
 
+    /// Makes the images unknown that `docker compose up` would pull or build again for the application's other services.
+    pub(super) fn forget_tags_that_may_move(&mut self, service: &Service<'_>) {
+        let project = &service.project;
+        let relatives = project.services.keys().filter(|name| project.share_code(name, service.name));
+        for name in relatives.flat_map(|name| project.with_sidecars(name)) {
+            let definition = project.definition(&name);
+            if name != service.name && definition.has_containers() && definition.fetches_image(true) {
+                self.tags.remove(&project.image_of(&name));
+            }
+        }
+    }
+
     pub(super) fn replicas_of(&self, service: &str) -> Vec<Container> {
         self.containers
             .iter()

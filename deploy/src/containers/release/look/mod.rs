@@ -44,6 +44,9 @@ pub(super) async fn look(
         namesakes = namesakes::find(session, &inventory).await?;
         inactive = service.inactive_services().await;
         forecast = Forecast::ask(service, &inventory).await?;
+        if taken.is_none() {
+            inventory.forget_tags_that_may_move(service);
+        }
         (sample, model) = sample::examine(service, &mut inventory, &forecast, taken).await?;
     }
 

@@ -137,6 +137,8 @@ pub(super) struct Preparation {
     pub(super) leftovers: Vec<String>,
     /// The id of the running version's image, which a pull or a build may be about to drop.
     pub(super) endangered_image: Option<String>,
+    /// The other service whose `pull_policy` renews the image of the released one.
+    pub(super) maker: Option<String>,
     pub(super) needs_sample: bool,
     /// The other services whose images are missing.
     pub(super) fetches: Vec<String>,

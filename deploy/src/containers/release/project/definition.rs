@@ -256,6 +256,12 @@ impl Definition {
         }
     }
 
+    /// Returns the command of Compose that gets its image.
+    pub(crate) fn fetch_command(&self) -> &'static str {
+        let prefers_pull = self.image.is_some() && self.pull_policy != "build" && self.fetches_image(true);
+        if self.build.is_some() && !prefers_pull { "build" } else { "pull" }
+    }
+
     pub(crate) fn mounts_at(&self, path: &str) -> bool {
         self.volumes.iter().any(|volume| volume.target == path)
             || self.tmpfs.iter().any(|mount| mount.split(':').next() == Some(path))
