@@ -3,6 +3,7 @@
 //! The problem of each failure is a whole clause, such as `migrate exited with code 1`.
 
 use std::slice;
+use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
@@ -15,8 +16,11 @@ use crate::Result;
 use crate::containers::container::{Container, HealthStatus};
 use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::docker::service::Service;
-use crate::containers::release::plan::step::{Action, JOB_RESTARTS_MAX, Need};
+use crate::containers::release::plan::step::{Action, JOB_RESTARTS_MAX, Need, Step};
 use crate::process::terminal::{say, warn};
+
+/// How long the engine may fail during the wait for a job.
+const ENGINE_PATIENCE: Duration = Duration::from_secs(60);
 
 pub(super) async fn await_earlier_jobs(attempt: &mut Attempt<'_>, containers: &[String]) -> Result<()> {
     for name in containers {
@@ -28,6 +32,32 @@ pub(super) async fn await_earlier_jobs(attempt: &mut Attempt<'_>, containers: &[
         sleep(POLL_INTERVAL).await;
     }
     Ok(())
+}
+
+/// An error may have ended the wait for a job, and the old version must not start under its migration.
+pub(super) async fn await_running_jobs(attempt: &Attempt<'_>) -> Result<()> {
+    let jobs = attempt.plan.steps.jobs.iter().filter_map(|step| match step {
+        Step::AwaitDependency(need) if need.dependency.is_job() => Some(&need.name),
+        _ => None,
+    });
+    for name in jobs {
+        if !read_patiently(attempt.service(), name).await?.iter().all(has_ended) {
+            say(&format!("waiting for the job {name} before going back; to end it, use `docker stop`"));
+            await_success(attempt.service(), name).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The engine may be restarting, while its containers keep running.
+async fn read_patiently(service: &Service<'_>, name: &str) -> Result<Vec<Container>> {
+    let deadline = Instant::now() + ENGINE_PATIENCE;
+    loop {
+        match service.containers_of(name).await {
+            Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            result => return result,
+        }
+    }
 }
 
 pub(super) async fn start(attempt: &mut Attempt<'_>, need: &Need) -> Result<Option<Failure>> {
@@ -72,7 +102,7 @@ pub(super) async fn await_condition(attempt: &mut Attempt<'_>, need: &Need) -> R
 
 async fn await_success(service: &Service<'_>, name: &str) -> Result<Option<Failure>> {
     loop {
-        let containers = service.containers_of(name).await?;
+        let containers = read_patiently(service, name).await?;
         if let Some(failed) = containers.iter().find(|job| has_ended(job) && job.has_failed()) {
             if failed.is_active() {
                 service.apply("stop", slice::from_ref(failed)).await?;

@@ -10,12 +10,13 @@ use super::attempt::Attempt;
 use super::judging::failure::Failure;
 use super::judging::reaction::{Progress, Reaction, react};
 use super::judging::readiness::{Restarts, Startup};
-use super::{edits, neighbors, one_shots, recording, report, steps, way_back};
+use super::{dependencies, edits, neighbors, one_shots, recording, report, steps, way_back};
 use crate::containers::container::Container;
 use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::docker::service::names;
 use crate::containers::release::plan::step::Step;
 use crate::containers::release::plan::{Caution, Change, DATA_WARNING};
+use crate::containers::release::project::definition::Order;
 use crate::containers::release::session::is_node_of;
 use crate::containers::{labels, metadata};
 use crate::driver::{Backend, Candidate, Tool};
@@ -150,6 +151,10 @@ impl Backend for Attempt<'_> {
                 self.plan.change.service,
                 way_back::advice(self)
             )));
+        }
+
+        if self.progress == Progress::Starting && self.plan.change.order == Order::StopFirst {
+            dependencies::await_running_jobs(self).await?;
         }
 
         let is_active = self.has_late_dependency
