@@ -146,6 +146,7 @@ impl<'a> Attempt<'a> {
             restarts: Restarts::at_start(self.plan.change.order, self.plan.caution),
             patience: self.patience(),
             keeps_drained: self.is_shielded,
+            back_ends: &self.plan.companions.dependencies,
             ..Startup::of(self.session, &self.new)
         }
     }

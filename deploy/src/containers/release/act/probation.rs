@@ -67,16 +67,37 @@ pub(super) async fn blame_server(attempt: &Attempt<'_>, failure: Failure) -> Res
     if let Some(ended) = find_ended_upstream(attempt).await? {
         return Ok(ended);
     }
-    if failure.has_ended || attempt.progress == Progress::Ready {
+    if failure.has_ended {
         return Ok(failure);
+    }
+    if attempt.progress == Progress::Ready {
+        return name_back_ends(attempt, failure).await;
     }
 
     let companions = &attempt.plan.companions;
     let servers = attempt.working(&[companions.sidecars.as_slice(), &companions.dependencies].concat());
     Ok(match crashes::find_failures(attempt.service(), &servers).await?.into_iter().next() {
         Some(own) => Failure { problem: format!("did not become ready, and {}", own.problem), ..own },
-        None => failure,
+        None => name_back_ends(attempt, failure).await?,
     })
+}
+
+/// A back end that runs but never listens leaves only 502s in the log of its proxy.
+async fn name_back_ends(attempt: &Attempt<'_>, failure: Failure) -> Result<Failure> {
+    let fronts = attempt.service().refresh(&attempt.new).await?;
+    let Some(front) = fronts.iter().find(|front| front.is_running()) else { return Ok(failure) };
+    let unreached =
+        proxy::find_unreached(attempt.session, front, &attempt.plan.companions.dependencies).await?;
+    let Some(first) = unreached.first() else { return Ok(failure) };
+
+    failure.show_log(attempt.service()).await;
+    let problem = format!(
+        "{}\n{} reaches no server, so look at its back end: {}",
+        failure.problem,
+        front.name(),
+        names(&unreached)
+    );
+    Ok(Failure::of(first, problem))
 }
 
 /// As long as a one-shot runs, the upstream may be waiting for its migration.

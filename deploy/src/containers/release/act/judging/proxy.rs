@@ -61,10 +61,16 @@ pub(crate) async fn find_end(
     patience: Patience,
 ) -> Result<Option<Failure>> {
     let service = &session.service;
-    if find_crashing(service, dependencies).await?.is_empty()
-        || !checks::lacks_upstream(session, front).await?
-    {
+    let crashing = find_crashing(service, dependencies).await?.concat();
+    if crashing.is_empty() || !checks::lacks_upstream(session, front).await? {
         return Ok(None);
+    }
+    if !crashing.iter().all(has_ended) {
+        say(&format!(
+            "{} has exited, so {} reaches no server; waiting for it to recover",
+            names(&crashing),
+            front.name()
+        ));
     }
 
     // Its `restart` policy gets as many tries as that of a labelled container.
@@ -93,6 +99,18 @@ pub(crate) async fn find_end(
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Returns the containers of the `dependencies`, if the `front` reaches no server.
+pub(crate) async fn find_unreached(
+    session: &Session<'_>,
+    front: &Container,
+    dependencies: &[String],
+) -> Result<Vec<Container>> {
+    if dependencies.is_empty() || !checks::lacks_upstream(session, front).await? {
+        return Ok(Vec::new());
+    }
+    session.service.containers_of_all(dependencies).await
 }
 
 /// Returns one of the `dependencies` that has recovered from a restart, if the `front` does not reach it. A restart can change its

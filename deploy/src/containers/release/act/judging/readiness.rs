@@ -25,6 +25,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Replicas of a broken version do not exit at the same moment.
 const REPLICAS_TIMEOUT: Duration = Duration::from_secs(10);
+/// An ordinary start needs no explanation.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// For the engine to remove and create containers twice, also on a busy machine.
 const ENGINE_TIME: Duration = Duration::from_secs(60);
 /// A container that waits for this restart is in a crash loop. The engine has paused for 6 seconds in all, and now does so again.
@@ -60,6 +62,8 @@ pub(crate) struct Startup<'a> {
     pub(crate) patience: Patience,
     /// Their nodes must get no requests yet.
     pub(crate) keeps_drained: bool,
+    /// The services that have changed with them, and without which they may not become ready.
+    pub(crate) back_ends: &'a [String],
 }
 
 /// The restarts that are no failure. A program may exit because its database is not ready, and migrate in a later run.
@@ -106,6 +110,7 @@ impl<'a> Startup<'a> {
             restarts: Restarts::One,
             patience: Patience::Unlimited,
             keeps_drained: false,
+            back_ends: &[],
         }
     }
 
@@ -152,6 +157,17 @@ impl<'a> Startup<'a> {
                 Some((_, Diagnosis::Starting(Some(advice)))) if !has_advised => {
                     has_advised = true;
                     say(&advice);
+                }
+                Some((late, Diagnosis::Starting(None)))
+                    if !has_advised && !self.back_ends.is_empty() && started.elapsed() >= SILENCE_MAX =>
+                {
+                    has_advised = true;
+                    say(&format!(
+                        "waiting up to {} for {}, which may need {} to be ready",
+                        text::age(start_timeout(self.session, late).as_secs()),
+                        late.name(),
+                        self.back_ends.join(", ")
+                    ));
                 }
                 Some((late, Diagnosis::Late(problem))) if nodes.is_empty() => {
                     match crash_loop.try_to_end(&self.session.service, &current).await? {
