@@ -1,5 +1,6 @@
 import os
 from contextlib import ExitStack, closing
+from pathlib import Path
 
 import pytest
 import scenarios
@@ -30,16 +31,29 @@ def containerd_store(current_compose):
         pytest.skip("needs the containerd image store: cargo xtask test --step stateful-containers")
 
 
+def use_compose(version, variable, directory, monkeypatch):
+    program = os.environ.get(variable)
+    if not program:
+        pytest.skip(f"needs Compose {version}: cargo xtask test --step docker-servers")
+    plugins = directory / "cli-plugins"
+    plugins.mkdir()
+    (plugins / "docker-compose").symlink_to(program)
+    for buildx in Path(os.environ["DOCKER_CONFIG"]).glob("cli-plugins/docker-buildx"):
+        (plugins / buildx.name).symlink_to(buildx)
+    monkeypatch.setenv("DOCKER_CONFIG", str(directory))
+    assert version in docker("compose", "version")
+
+
 @pytest.fixture
 def old_compose(current_compose, tmp_path, monkeypatch):
     """Makes `docker compose` the release of Debian 13."""
-    program = os.environ.get("KENGER_TEST_OLD_COMPOSE")
-    if not program:
-        pytest.skip("needs Compose 2.26: cargo xtask test --step docker-servers")
-    (tmp_path / "cli-plugins").mkdir()
-    (tmp_path / "cli-plugins/docker-compose").symlink_to(program)
-    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
-    assert "2.26" in docker("compose", "version")
+    use_compose("2.26", "KENGER_TEST_OLD_COMPOSE", tmp_path, monkeypatch)
+
+
+@pytest.fixture
+def compose_2_38(current_compose, tmp_path, monkeypatch):
+    """Its dry run builds images."""
+    use_compose("2.38", "KENGER_TEST_COMPOSE_2_38", tmp_path, monkeypatch)
 
 
 @pytest.fixture(scope="module")

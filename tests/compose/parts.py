@@ -2,6 +2,7 @@
 
 from launcher import eventually
 from notes import CODE, MIGRATE, SERVE, SLEEPER, alone, with_database
+from stack import SERVERS, service
 
 HEALTHY = {"condition": "service_healthy"}
 STARTED = {"condition": "service_started"}
@@ -89,3 +90,13 @@ def release_with_late_migration(notes, *flags, text="is repeated", looks=3):
             notes.compose("exec", "--detach", "init", "touch", "/finish")
         output = process.stdout.read()
     assert process.returncode == 0, output
+
+
+def write_built_project(notes, code, **policies):
+    """Edits the Dockerfile without a build. A service without a policy uses the image of the first one with one."""
+    services = notes.layout(service("node", notes.namespace, command=SERVE, environment={"NAME": "v1"}))
+    for name, fields in services.items():
+        fields["image"] = f"{notes.directory.name}-{name if name in policies else next(iter(policies))}"
+        fields |= {"build": ".", "pull_policy": policies[name]} if name in policies else {}
+    notes.write(**services)
+    (notes.directory / "Dockerfile").write_text(f"FROM {SERVERS}\nENV CODE={code}")

@@ -8,7 +8,7 @@ from contextlib import closing, contextmanager
 import pytest
 from launcher import ROOT
 from notes import DATABASE, NAMED, Notes, alone, with_database, with_job
-from parts import await_exit, start_and_migrate, with_init
+from parts import await_exit, start_and_migrate, with_init, write_built_project
 from stack import PREFIX, docker, run
 
 OLD_BINS = {
@@ -153,3 +153,10 @@ def test_a_record_of_0_10_revives_no_removed_container(kenger, start):
     notes.edit("v4")
     assert "init may be a migration" in notes.release("--now")
     assert (notes.ids("init"), notes.read("schema")) == (set(), ["v1", "v2", "v3"])
+
+
+def test_a_dry_run_of_compose_2_38_builds_nothing(start, compose_2_38):
+    notes = start(with_job(alone()))
+    write_built_project(notes, "one", web="build", migrate="build", worker="build")
+    assert "nothing was changed" in notes.release("--dry-run")
+    assert docker("images", "--quiet", f"--filter=reference={notes.directory.name}-*") == ""

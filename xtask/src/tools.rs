@@ -35,6 +35,11 @@ pub(crate) fn old_docker_compose(target: &Path) -> Result<PathBuf, String> {
     Tool { name: "docker-compose", version: "2.26.1", target }.download()
 }
 
+/// Its dry run builds images.
+pub(crate) fn docker_compose_2_38(target: &Path) -> Result<PathBuf, String> {
+    Tool { name: "docker-compose", version: "2.38.2", target }.download()
+}
+
 /// Debian's is too old for the clients of Nacos and Consul.
 pub(crate) fn go(target: &Path) -> Result<PathBuf, String> {
     Tool { name: "go", version: "1.26", target }.download()

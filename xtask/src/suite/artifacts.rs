@@ -16,6 +16,7 @@ const DOCKER_CONFIG: &str = "KENGER_TEST_DOCKER_CONFIG";
 const DJANGO_IMAGE: &str = "KENGER_TEST_DJANGO_IMAGE";
 /// The program of an older Compose.
 const OLD_COMPOSE: &str = "KENGER_TEST_OLD_COMPOSE";
+const COMPOSE_2_38: &str = "KENGER_TEST_COMPOSE_2_38";
 /// `kenger` of release 0.8.
 const BIN_0_8: &str = "KENGER_TEST_BIN_0_8";
 /// `kenger` of release 0.9.
@@ -140,6 +141,7 @@ impl Suite {
         let compose = lints::downloaded("Compose", || tools::old_docker_compose(&self.target))?;
 
         let mut pytest = self.pytest("docker servers", &[])?;
+        pytest.env(COMPOSE_2_38, lints::downloaded("Compose", || tools::docker_compose_2_38(&self.target))?);
         for (variable, commit) in [
             (BIN_0_8, upgrade::RELEASE_0_8),
             (BIN_0_9, upgrade::RELEASE_0_9),

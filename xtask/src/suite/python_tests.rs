@@ -16,6 +16,8 @@ const STEPS: &[(&str, &str)] = &[
     ("tests/compose/test_agent.py", "label agent"),
     ("tests/compose/test_each_push.py", "releases on an engine"),
     ("tests/compose/test_back_ends.py", "scope of releases"),
+    ("tests/compose/test_edits.py", "plans and verdicts"),
+    ("tests/compose/test_layouts.py", "plans and verdicts"),
     ("tests/compose/test_never_worse.py", "stateful containers"),
     ("tests/compose/test_one_shots.py", "scope of releases"),
     ("tests/compose/test_plans.py", "plans and verdicts"),

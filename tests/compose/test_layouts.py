@@ -1,0 +1,161 @@
+"""Layouts that people publish, in which a release must run the same code as `docker compose up -d`."""
+
+import os
+from contextlib import closing
+
+import pytest
+from launcher import eventually
+from notes import CODE, DATABASE, NAMED, alone, with_database, with_job
+from parts import (
+    like_frappe,
+    name_of,
+    part,
+    runs,
+    start_and_migrate,
+    with_init,
+    write_built_project,
+)
+from stack import Project, docker, service
+
+
+def test_a_worker_that_has_inherited_the_labels_is_released_and_rolled_back(start):
+    def layout(web):
+        worker = web | {"command": "sleep 3600", "stop_signal": "SIGKILL", "depends_on": ["web"]}
+        return alone(None)(web) | {"worker": worker}
+
+    notes = start(layout, writes=False)
+    notes.edit("v2")
+    output = notes.release()
+    assert ("labels: !override {}" in output, "wait too" in output, name_of(notes, "worker")) == (True, False, "v2")
+    notes.release("--rollback")
+    assert [name_of(notes, name) for name in ["web", "worker"]] == ["v1", "v1"]
+
+
+def test_a_second_server_in_the_namespace_has_its_own_release(start, kenger):
+    notes = start(lambda web: alone(None)(web) | {"second": web}, writes=False)
+    kenger.expect(notes.namespace, notes.ids())
+    notes.edit("v2")
+    assert "second  left alone  it has its own release" in notes.release("--dry-run")
+
+
+@pytest.mark.parametrize("builders", [["web", "migrate", "worker"], ["web"], ["migrate"]], ids=" ".join)
+def test_each_part_gets_the_code_that_its_pull_policy_builds(start, builders):
+    notes = start(with_job(alone()))
+    for code in ["one", "two"]:
+        write_built_project(notes, code, **dict.fromkeys(builders, "build"))
+        notes.release("--now")
+        assert all(f"CODE={code}" in notes.inspect("json .Config.Env", name) for name in ["web", "migrate", "worker"])
+
+
+def test_a_running_migration_is_not_killed_by_the_next_release(start):
+    notes = start_and_migrate(start, with_init())
+    notes.edit("v2", "slow migration")
+    notes.release("--now")
+    before = runs(notes, "web", "init")
+
+    notes.edit("v3")
+    assert "docker rm -f" in notes.release("--now", code=73)
+    assert runs(notes, "web", "init") == before
+
+    docker("rm", "-f", *notes.ids("init"))
+    notes.release("--now")
+    eventually(lambda: notes.read("schema"), ["v1", "v3"])
+
+
+@pytest.mark.parametrize(("is_node", "code"), [(True, 73), (False, 0)])
+def test_a_service_does_not_start_while_its_workers_name_leads_to_another_node(start, kenger, tmp_path, is_node, code):
+    # Concurrent tests share the network.
+    name = f"backend{os.getpid()}"
+    notes = start(lambda web: alone(None)(web) | {name: part(web)}, writes=False)
+    with closing(Project(tmp_path, f"other{notes.namespace}")) as other:
+        foreign = service("node", f"other{notes.namespace}")
+        other.up(**{name: foreign if is_node else foreign | {"labels": {}}})
+        kenger.expect(f"other{notes.namespace}", other.ids() if is_node else set())
+        before = runs(notes, "web", name)
+
+        notes.edit("v2")
+        output = notes.release("--now", code=code)
+        assert (f"Rename {name}" in output, runs(notes, "web", name) == before) == (is_node, is_node)
+
+
+def test_a_named_check_runs_although_the_health_check_is_a_connection(start, kenger):
+    def layout(web):
+        web["labels"]["kenger.health"] = "tcp"
+        return alone(None, **NAMED)(web)
+
+    notes = start(layout, writes=False)
+    notes.edit("v2", "/cart")
+    assert "No request tests this version" in notes.release("--dry-run")
+
+    kenger.ctl("policy", "set", notes.namespace, "--check=/cart")
+    output = notes.release(code=76)
+    assert ("GET /cart responds with 500" in output, "No request tests" in output) == (True, False)
+
+
+def test_a_volume_that_cannot_be_mounted_fails_before_the_migration(start):
+    unmountable = {"driver_opts": {"type": "none", "o": "bind", "device": "/no/such/directory"}}
+    notes = start(with_job(with_database()), volumes={"share": unmountable})
+
+    def layout(web, base=notes.layout):
+        services = base(web)
+        return services | {"web": services["web"] | {"volumes": [CODE, "share:/srv"]}}
+
+    notes.layout = layout
+    notes.edit("v2")
+    with notes.visited():
+        assert "cannot create a container of web" in notes.release(code=76)
+    assert (notes.read("schema"), notes.failures) == (["v1"], [])
+
+
+def test_subpaths_are_released_and_no_dry_run_fills_one(start):
+    def mount(subpath, target, **options):
+        return {"type": "volume", "source": "data", "target": target, "volume": {"subpath": subpath, **options}}
+
+    notes = start(alone())
+    notes.compose("exec", "-T", "web", "sh", "-c", "mkdir /data/empty; echo own > /data/file")
+    mounts = [mount("file", "/etc/debian_version", nocopy=True), mount("empty", "/etc/apt")]
+    notes.layout = alone(volumes=[CODE, "data:/data", *mounts])
+    notes.edit("v2")
+    assert "Unknown" not in notes.release("--dry-run")
+    assert notes.compose("exec", "-T", "web", "ls", "/data/empty") == ""
+
+    notes.release()
+    assert notes.compose("exec", "-T", "web", "cat", "/etc/debian_version") == "own"
+    assert "nothing has changed" in notes.release()
+
+
+def test_no_orphan_is_removed(start):
+    notes = start(lambda web: with_job(with_database())(web) | {"orphan": DATABASE})
+    [orphan] = notes.ids("orphan")
+    (notes.directory / ".env").write_text("COMPOSE_REMOVE_ORPHANS=true")
+    notes.layout = with_job(with_database())
+    notes.edit("v2")
+    notes.release("--now")
+    assert (name_of(notes, "worker"), docker("inspect", "--format={{.State.Status}}", orphan)) == ("v2", "running")
+
+
+def test_a_short_failure_of_docker_does_not_start_the_old_version_under_a_job(start):
+    notes = start(with_job(with_database()))
+    notes.edit("v2", "slow migration")
+    hook = 'case "$*" in ps*migrate*) [ ! -e outage ] || { echo >> outage; exit 1; } ;; esac'
+    with notes.traced(hook):
+        process = notes.spawn("running migrate")
+
+    with process:
+        notes.await_log("migrate v2", "migrate")
+        (outage := notes.directory / "outage").touch()
+        eventually(lambda: process.poll() is not None or len(outage.read_text()) > 10)
+        outage.unlink()
+        assert notes.compose("ps", "--quiet", "web") == ""
+        notes.compose("exec", "--detach", "migrate", "touch", "/finish")
+        output = process.stdout.read()
+    assert (process.returncode, notes.kenger.request(notes.namespace)) == (0, (200, "v2")), output
+
+
+def test_the_wait_for_a_back_end_that_never_listens_names_it(start):
+    notes = start(lambda web: like_frappe(web, "/"))
+    notes.edit("v2", LATE="yes")
+    waiting, failure = notes.release("--start-timeout=15s", code=75).split("error: ")
+    assert "which may need backend to be ready" in waiting
+    assert "the last log lines of " + notes.inspect(".Name", "backend").lstrip("/") in waiting
+    assert "so look at its back end" in failure
