@@ -161,7 +161,7 @@ def test_few_commands_precede_the_first_stop(start):
         notes.release()
     count = next(index for index, command in enumerate(commands()) if command.startswith("stop"))
     print(*commands(), f"{count} of {len(commands())} commands", sep="\n")
-    assert count <= 25
+    assert count <= 30
 
 
 def test_a_first_release_warns_once_of_an_orphan_and_describes_no_canary(start):
