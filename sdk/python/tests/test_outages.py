@@ -150,10 +150,10 @@ def test_after_an_outage_a_view_gets_the_current_state_although_the_first_member
         with client.config.watch("shop.") as view:
             assert view.get("shop.port") == 2
             assert view.error is None
+            assert client.base_url != cluster.urls[0]
 
     assert " uses " not in caplog.text
     assert not client._cache.knows_outage()
-    assert client.base_url != cluster.urls[0]
 
 
 def test_a_master_without_threads_starts_from_a_member(cluster, monkeypatch):
