@@ -37,6 +37,10 @@ def test_a_second_server_in_the_namespace_has_its_own_release(start, kenger):
     notes.edit("v2")
     assert "second  left alone  it has its own release" in notes.release("--dry-run")
 
+    notes.compose("stop", "second")
+    kenger.expect(notes.namespace, notes.ids("web"))
+    assert "second  left alone  it has its own release" in notes.release("--dry-run")
+
 
 @pytest.mark.parametrize("builders", [["web", "migrate", "worker"], ["web"], ["migrate"]], ids=" ".join)
 def test_each_part_gets_the_code_that_its_pull_policy_builds(start, builders):

@@ -74,8 +74,14 @@ impl<'a> Situation<'a> {
 
     /// Returns true if another service serves nothing, but has the released one's code and namespace, as after `<<: *web`.
     pub(super) fn has_inherited_labels(&self, name: &str) -> bool {
-        let labels = Labels::parse(&self.project.definition(name).labels, &[].into());
+        let other = self.project.definition(name);
+        let labels = Labels::parse(&other.labels, &[].into());
+        // A spare server has no node either while it is stopped.
+        let may_be_spare =
+            !self.snapshot.is_active(name) && other.command_line() == self.definition.command_line();
+
         matches!(labels, Ok(Some(labels)) if labels.namespace.as_str() == self.snapshot.namespace.name)
+            && !may_be_spare
             && self.project.share_code(name, self.service)
             && !self.snapshot.containers_of(name).iter().any(|container| container.has_node)
     }
