@@ -1,11 +1,12 @@
 """Layouts that people publish, in which a release must run the same code as `docker compose up -d`."""
 
+import json
 import os
 from contextlib import closing
 
 import pytest
 from launcher import eventually
-from notes import CODE, DATABASE, NAMED, alone, with_database, with_job
+from notes import CODE, COMPLETED, DATABASE, NAMED, alone, with_database, with_job
 from parts import (
     like_frappe,
     name_of,
@@ -15,7 +16,7 @@ from parts import (
     with_init,
     write_built_project,
 )
-from stack import Project, docker, service
+from stack import SERVERS, Project, docker, service
 
 
 def test_a_worker_that_has_inherited_the_labels_is_released_and_rolled_back(start):
@@ -49,6 +50,39 @@ def test_each_part_gets_the_code_that_its_pull_policy_builds(start, builders):
         write_built_project(notes, code, **dict.fromkeys(builders, "build"))
         notes.release("--now")
         assert all(f"CODE={code}" in notes.inspect("json .Config.Env", name) for name in ["web", "migrate", "worker"])
+
+
+def edit_services(notes, change):
+    file = notes.directory / "compose.yaml"
+    services = json.loads(file.read_text())["services"]
+    change(services)
+    notes.write(**services)
+
+
+@pytest.mark.parametrize("builder", ["migrate", "worker"])
+def test_a_service_that_never_pulls_gets_the_image_that_another_one_builds(start, builder):
+    notes = start(with_job(alone()))
+    for code in ["one", "two"]:
+        write_built_project(notes, code, **{builder: "build"})
+        edit_services(notes, lambda services: services["web"].update(pull_policy="never"))
+        notes.release("--now")
+        assert f"CODE={code}" in notes.inspect("json .Config.Env")
+
+
+def test_the_build_of_an_image_that_two_jobs_share_is_no_edit(start):
+    def add_jobs(services):
+        tools = {"image": f"{notes.directory.name}-tools", "command": "true"}
+        services["first"] = tools | {"build": ".", "pull_policy": "build"}
+        services["second"] = tools | {"depends_on": {"first": COMPLETED}}
+        services["web"]["depends_on"] = {"second": COMPLETED}
+
+    notes = start(alone())
+    for name in ["v2", "v3"]:
+        notes.edit(name)
+        (notes.directory / "Dockerfile").write_text(f"FROM {SERVERS}\nENV CODE={name}")
+        edit_services(notes, add_jobs)
+        notes.release("--now")
+        assert f"CODE={name}" in notes.inspect("json .Config.Env", "second")
 
 
 def test_a_running_migration_is_not_killed_by_the_next_release(start):

@@ -10,6 +10,7 @@ use super::judging::reaction::Progress;
 use crate::containers::container::Container;
 use crate::containers::release::docker::service::scale;
 use crate::containers::release::plan::Plan;
+use crate::containers::release::plan::role::Part;
 use crate::process::terminal::warn;
 use crate::{CommandError, Result};
 
@@ -65,7 +66,7 @@ async fn has_new_image(attempt: &Attempt<'_>) -> Result<bool> {
         .any(|name| images.get(name).map(|image| &image.id) != attempt.seen.snapshot.images.get(name)))
 }
 
-/// Returns false for a dependency whose image Compose pulls or builds as it creates the container.
+/// Returns false for a dependency whose image Compose pulls or builds as it creates the dependencies.
 pub(super) fn has_planned_image(attempt: &Attempt<'_>, name: &str) -> bool {
     let Attempt { plan, seen, .. } = attempt;
     let project = &attempt.service().project;
@@ -74,7 +75,12 @@ pub(super) fn has_planned_image(attempt: &Attempt<'_>, name: &str) -> bool {
         .iter()
         .chain([&plan.change.service])
         .any(|other| project.image_of(other) == project.image_of(name));
-    seen.snapshot.image_id_of(name).is_some() && (is_fetched || !project.definition(name).fetches_image(true))
+    let renews = |(other, part): (&String, &Part)| {
+        (part.changes || other == name)
+            && project.image_of(other) == project.image_of(name)
+            && project.definition(other).fetches_image(true)
+    };
+    seen.snapshot.image_id_of(name).is_some() && (is_fetched || !plan.parts.iter().any(renews))
 }
 
 /// Fails after an edit, for a step without which the version cannot start.

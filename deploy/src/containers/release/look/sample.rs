@@ -7,6 +7,7 @@ use super::engine::Inventory;
 use crate::containers::container::Container;
 use crate::containers::release::docker::sample;
 use crate::containers::release::docker::service::Service;
+use crate::containers::release::project::definition::Definition;
 use crate::containers::release::snapshot::{Lack, Sample, Template};
 use crate::{CommandError, Result};
 
@@ -61,7 +62,11 @@ fn as_replacement(service: &Service<'_>, model: &Container, inventory: &Inventor
 fn find_lack(service: &Service<'_>, inventory: &Inventory, forecast: &Forecast) -> Option<Lack> {
     let project = &service.project;
     let image = project.image_of(service.name);
-    if service.definition.fetches_image(inventory.tags.contains_key(&image)) {
+    let renews =
+        |(name, other): (&str, &Definition)| project.image_of(name) == image && other.fetches_image(true);
+    if service.definition.fetches_image(inventory.tags.contains_key(&image))
+        || project.with_containers().any(renews)
+    {
         return Some(Lack::Image(image));
     }
 
