@@ -85,6 +85,18 @@ def test_the_build_of_an_image_that_two_jobs_share_is_no_edit(start):
         assert f"CODE={name}" in notes.inspect("json .Config.Env", "second")
 
 
+def test_a_worker_whose_pull_fails_is_built_and_its_old_image_is_kept(start):
+    def pull_worker(services):
+        services["worker"] |= {"image": f"localhost:1/{notes.directory.name}", "pull_policy": "always"}
+
+    notes = start(with_job(alone()))
+    for code in ["one", "two"]:
+        write_built_project(notes, code, web="build", worker="build")
+        edit_services(notes, pull_worker)
+        assert "saving the files" not in notes.release("--now")
+        assert f"CODE={code}" in notes.inspect("json .Config.Env", "worker")
+
+
 def test_a_running_migration_is_not_killed_by_the_next_release(start):
     notes = start_and_migrate(start, with_init())
     notes.edit("v2", "slow migration")

@@ -56,6 +56,11 @@ pub(super) async fn prepare(
     if let Some(image) = &preparation.endangered_image {
         // If a build has dropped it already, the way back makes a new image.
         let _ = images::tag(service, image, images::CURRENT).await;
+        for name in &preparation.fetches {
+            if let Some(running) = seen.of_service(name).into_iter().find(Container::is_active) {
+                let _ = images::tag(&service.other(name), &running.image, images::CURRENT).await;
+            }
+        }
     }
 
     if let Some(maker) = &preparation.maker {
@@ -81,7 +86,12 @@ fn announce_fetch(service: &Service<'_>, name: &str) {
 
 async fn fetch(service: &Service<'_>, name: &str) -> Result<()> {
     announce_fetch(service, name);
-    let command = service.project.definition(name).fetch_command();
+    let definition = service.project.definition(name);
+    if definition.pulls_before_build() && service.compose(&["--progress=quiet", "pull", name]).await.is_ok() {
+        return Ok(());
+    }
+
+    let command = if definition.build.is_some() { "build" } else { "pull" };
     service.compose(&["--progress=quiet", command, name]).await.map_err(|error| {
         CommandError::RolloutFailed(format!("cannot get the image of {name}: {}", error.describe().0))
     })

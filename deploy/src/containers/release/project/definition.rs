@@ -256,10 +256,12 @@ impl Definition {
         }
     }
 
-    /// Returns the command of Compose that gets its image.
-    pub(crate) fn fetch_command(&self) -> &'static str {
-        let prefers_pull = self.image.is_some() && self.pull_policy != "build" && self.fetches_image(true);
-        if self.build.is_some() && !prefers_pull { "build" } else { "pull" }
+    /// Returns true if `docker compose up` builds its image only after a pull has failed.
+    pub(crate) fn pulls_before_build(&self) -> bool {
+        self.build.is_some()
+            && self.image.is_some()
+            && self.pull_policy != "build"
+            && self.fetches_image(true)
     }
 
     pub(crate) fn mounts_at(&self, path: &str) -> bool {
