@@ -45,7 +45,7 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Returns true if the policy's checks are not just the default. A text for all pages applies to that one.
+/// Returns true if the policy names checks. Without a list of them, a required or forbidden text counts as one.
 pub(super) fn names_checks(Policy { rollout, .. }: &Policy) -> bool {
     let has_texts =
         [&rollout.require_text, &rollout.forbid_text].into_iter().flatten().any(|texts| !texts.is_empty());
