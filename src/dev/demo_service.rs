@@ -141,7 +141,7 @@ fn node(args: &DemoServiceArgs, listening: SocketAddr) -> Result<NodeRegister, B
         None => listening.ip().to_string().parse()?,
     };
     let metadata = BTreeMap::from([(VERSION_KEY.to_owned(), args.version.clone())]);
-    let port = Port::try_from(i64::from(listening.port()))?;
+    let port = Port::new(listening.port())?;
     Ok(NodeRegister {
         weight: args.weight,
         health_path: Some(STATUS_PATH.parse()?),

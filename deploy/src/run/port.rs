@@ -156,6 +156,6 @@ fn reserve(number: u16) -> Option<ProgramPort> {
     TcpListener::bind((Ipv4Addr::UNSPECIFIED, number)).ok()?;
 
     // Binding does not notice a listener that is IPv6 only.
-    let number = Port::try_from(i64::from(number)).ok()?;
+    let number = Port::new(number).ok()?;
     listeners::on_port(number).is_empty().then_some(ProgramPort { number, reservation })
 }

@@ -188,7 +188,7 @@ impl Probe {
     }
 
     pub(crate) async fn check_remote(&self, check: &HealthCheck) -> Result<(), String> {
-        self.check(check, &OtherListeners::none(i64::from(self.address.port()).try_into()?)).await
+        self.check(check, &OtherListeners::none(Port::new(self.address.port())?)).await
     }
 
     /// Returns whether a socket that listens on this address gets the probe's connections.

@@ -133,6 +133,21 @@ bounded!(
     with_unit: parse::seconds
 );
 
+impl Port {
+    /// Returns the port with this number. Fails for 0, which only asks the system to choose one.
+    ///
+    /// ```
+    /// use kenger_types::Port;
+    ///
+    /// assert_eq!(Port::new(8080).map(Port::get), Ok(8080));
+    /// assert!(Port::new(0).is_err());
+    /// ```
+    // With a second `TryFrom`, the compiler could not infer the type of the literal in `8080.try_into()`.
+    pub fn new(number: u16) -> Result<Self, Invalid> {
+        i64::from(number).try_into()
+    }
+}
+
 impl Default for Weight {
     fn default() -> Self {
         Self(WEIGHT_DEFAULT)

@@ -45,7 +45,7 @@ impl Topology {
         Some(match self.published(container, port) {
             Some(published) => Placement {
                 host: published.ip().to_string().parse().ok()?,
-                port: i64::from(published.port()).try_into().ok()?,
+                port: Port::new(published.port()).ok()?,
                 probe: direct.unwrap_or(published),
                 is_unpublished: false,
             },
