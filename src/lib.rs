@@ -1,5 +1,7 @@
 //! `kenger`: one program for members, gateways and the command line.
 
+#![cfg(feature = "server")]
+
 #[cfg(test)]
 mod command_reference;
 mod dev;
