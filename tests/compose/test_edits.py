@@ -52,6 +52,24 @@ def test_after_a_canary_the_worker_stays_old_and_is_named(start):
     assert [name_of(notes, service) for service in ["web", "worker"]] == ["v3", "v3"]
 
 
+@pytest.mark.parametrize(("order", "status"), [("start-first", "running"), ("stop-first", "created")])
+def test_an_edit_as_a_worker_is_created_starts_nothing_of_it(start, order, status):
+    def layout(web):
+        services = with_database(deploy={"update_config": {"order": order}})(web)
+        return services | {"worker": part(web, depends_on=["web"])}
+
+    notes = start(layout)
+    notes.edit("v2")
+    with notes.traced(EDIT_BEFORE.format(pattern='*" up "*" worker "*')):
+        assert "still old" in notes.release("--now", code=75)
+    assert (name_of(notes, "web"), notes.inspect(".State.Status", "worker")) == ("v2", status)
+    assert status != "running" or name_of(notes, "worker") == "v1"
+
+    notes.release("--now")
+    assert [name_of(notes, service) for service in ["web", "worker"]] == ["v3", "v3"]
+    assert notes.inspect(".State.Status", "worker") == "running"
+
+
 def test_an_image_that_is_built_meanwhile_reaches_no_worker(start):
     def build():
         (notes.directory / "Dockerfile").write_text(f"FROM {SERVERS}\nLABEL build=next")

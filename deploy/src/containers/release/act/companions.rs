@@ -16,22 +16,17 @@ pub(super) async fn stop(service: &Service<'_>, names: &[String]) -> Result<()> 
     service.apply("stop", &active).await
 }
 
-/// Lets Compose replace those that differ from the file, and starts none.
-pub(super) async fn create(service: &Service<'_>, names: &[String]) -> Result<()> {
-    let all = service.containers_of_all(names).await?;
-    for name in names {
-        let existing = Vec::from_iter(all.iter().filter(|container| container.service() == name));
-        let mut is_stranded = false;
-        for container in &existing {
-            is_stranded |= service.has_lost_host(container).await?;
-        }
-        let count = existing.len().max(service.project.definition(name).replicas());
-        let force = is_stranded.then_some("--force-recreate");
-        service
-            .create_containers(name, &[LOCAL_IMAGE, &[&scale(name, count)], force.as_slice()].concat())
-            .await?;
+/// Lets Compose replace the containers that differ from the file, and starts none.
+pub(super) async fn create(service: &Service<'_>, name: &str) -> Result<()> {
+    let existing = service.containers_of(name).await?;
+    let mut is_stranded = false;
+    for container in &existing {
+        is_stranded |= service.has_lost_host(container).await?;
     }
-    Ok(())
+
+    let count = existing.len().max(service.project.definition(name).replicas());
+    let force = is_stranded.then_some("--force-recreate");
+    service.create_containers(name, &[LOCAL_IMAGE, &[&scale(name, count)], force.as_slice()].concat()).await
 }
 
 /// Lets Compose start their containers. What they depend on must run.
@@ -135,9 +130,8 @@ async fn keep_running(service: &Service<'_>, name: &str) -> Result<()> {
     match existing.first() {
         Some(first) if service.has_lost_host(first).await? => {
             say(&format!("updating {name}"));
-            let names = [name.to_owned()];
-            create(service, &names).await?;
-            start_all(service, &names).await
+            create(service, name).await?;
+            start_all(service, &[name.to_owned()]).await
         }
         _ => hooks::start(&service.other(name), &existing).await.map(drop),
     }

@@ -46,7 +46,7 @@ pub(super) async fn create_ahead(attempt: &mut Attempt<'_>, names: &[String]) ->
     for name in names {
         let result = match name == service.name {
             true => service.create_in_place(&attempt.old, attempt.plan.change.replicas).await,
-            false => companions::create(service, std::slice::from_ref(name)).await,
+            false => companions::create(service, name).await,
         };
         match result {
             Ok(()) => created.push(name.as_str()),
@@ -117,19 +117,19 @@ pub(super) async fn start_dependency(attempt: &mut Attempt<'_>, name: &str) -> R
 /// Gives companions the version, and starts them. After an edit, it leaves out those that are not created yet.
 pub(super) async fn update(attempt: &mut Attempt<'_>, names: &[String]) -> Result<()> {
     let service = attempt.service();
-    let (pending, mut created): (Vec<_>, Vec<_>) =
-        names.iter().cloned().partition(|name| attempt.edits.is_pending(name));
-    if pending.is_empty() || edits::are_absent(attempt).await? {
+    let pending = Vec::from_iter(names.iter().filter(|name| attempt.edits.is_pending(name)));
+    let mut is_planned = pending.is_empty() || edits::are_absent(attempt).await?;
+    if is_planned {
         say(&format!("updating {}", names.join(", ")));
-        companions::create(service, &pending).await?;
-        pending.iter().for_each(|name| attempt.edits.note_created(name));
-        created = names.to_vec();
-    } else {
-        let unnamed =
-            Vec::from_iter(pending.into_iter().filter(|name| !attempt.edits.still_old.contains(name)));
-        attempt.edits.still_old.extend(unnamed);
+    }
+    for name in pending {
+        is_planned = is_planned && create_companion(attempt, name).await?;
+        if !is_planned && !attempt.edits.still_old.contains(name) {
+            attempt.edits.still_old.push(name.clone());
+        }
     }
 
+    let created = Vec::from_iter(names.iter().filter(|name| !attempt.edits.is_pending(name)).cloned());
     let borrowed = Vec::from_iter(created.iter().map(String::as_str));
     if created.is_empty() {
         Ok(())
@@ -138,6 +138,23 @@ pub(super) async fn update(attempt: &mut Attempt<'_>, names: &[String]) -> Resul
     } else {
         start_each(attempt, &borrowed).await
     }
+}
+
+/// Returns false if an edit may have reached the new containers, which must then not start.
+async fn create_companion(attempt: &mut Attempt<'_>, name: &String) -> Result<bool> {
+    let created = companions::create(attempt.service(), name).await;
+    if edits::are_absent(attempt).await? {
+        created?;
+        attempt.edits.note_created(name);
+        return Ok(true);
+    }
+
+    // With stop-first, the old ones must not run beside the new version.
+    if attempt.plan.change.order == Order::StartFirst && !attempt.plan.companions.one_shots.contains(name) {
+        let previous = attempt.way_back.as_ref().map(|way_back| &way_back.previous);
+        companions::restore(attempt.service(), std::slice::from_ref(name), previous).await;
+    }
+    Ok(false)
 }
 
 async fn start_each(attempt: &mut Attempt<'_>, names: &[&str]) -> Result<()> {
