@@ -1,5 +1,6 @@
 //! Generates `docs/commands.md` from the definitions of `kenger` and `kengerctl`, and tests that the page is current.
 
+use std::collections::BTreeMap;
 use std::{env, fs};
 
 use clap::{Arg, ArgAction, Command, CommandFactory};
@@ -15,6 +16,12 @@ const INTRODUCTION: &str = "\
 The same text is in `--help` and in the man pages. Durations, sizes and lists follow the common
 [value syntax](settings.md#value-syntax).
 [`kenger-release`](kenger-release.md) and [`kenger compose invite` and `retire`](compose-machines.md) have separate pages.";
+
+/// A flag with a shorter description is repeated, because a link would be no shorter.
+const SHARED_WORDS_MIN: usize = 7;
+
+/// By the syntax and the description of a flag, the link to the section that describes it.
+type Described = BTreeMap<(String, String), String>;
 
 /// Returns the whole page. Its blocks are separated by blank lines.
 fn page() -> String {
@@ -38,10 +45,11 @@ fn page() -> String {
         client_commands.extend(commands);
     }
 
+    let mut described = Described::new();
     for (program, commands) in [(&kenger, server_commands), (&kengerctl, client_commands)] {
-        blocks.extend(section(program, None));
+        blocks.extend(section(program, None, &mut described));
         for command in commands {
-            blocks.extend(sections(command, program));
+            blocks.extend(sections(command, program, &mut described));
         }
     }
     blocks.join("\n\n") + "\n"
@@ -78,13 +86,13 @@ fn index(heading: &str, commands: &[&Command]) -> String {
 }
 
 /// Returns the blocks of a command and of all commands below it.
-fn sections(command: &Command, parent: &Command) -> Vec<String> {
-    let mut blocks = section(command, Some(parent));
-    blocks.extend(subcommands(command).flat_map(|subcommand| sections(subcommand, command)));
+fn sections(command: &Command, parent: &Command, described: &mut Described) -> Vec<String> {
+    let mut blocks = section(command, Some(parent), described);
+    blocks.extend(subcommands(command).flat_map(|subcommand| sections(subcommand, command, described)));
     blocks
 }
 
-fn section(command: &Command, parent: Option<&Command>) -> Vec<String> {
+fn section(command: &Command, parent: Option<&Command>, described: &mut Described) -> Vec<String> {
     let name = full_name(command);
     let level = "#".repeat(name.split(' ').count() + 1);
     let mut blocks = vec![format!("{level} `{name}`")];
@@ -107,9 +115,7 @@ fn section(command: &Command, parent: Option<&Command>) -> Vec<String> {
         .get_arguments()
         .filter(|arg| is_documented(arg) && !is_inherited(arg, parent) && !is_setting(arg, command))
         .collect();
-    if !arguments.is_empty() {
-        blocks.push(argument_table(command, &arguments));
-    }
+    blocks.extend(argument_blocks(command, &arguments, described));
     if takes_settings(command) {
         let owner =
             if ["gateway", "run"].contains(&command.get_name()) { command.get_name() } else { "serve" };
@@ -121,9 +127,29 @@ fn section(command: &Command, parent: Option<&Command>) -> Vec<String> {
     blocks
 }
 
-fn argument_table(command: &Command, arguments: &[&Arg]) -> String {
-    let rows = arguments.iter().map(|arg| (syntax(arg), description(arg)));
-    table(if command.has_subcommands() { "option of all its commands" } else { "argument" }, rows)
+/// Returns a table of the arguments. Flags that an earlier section has described follow it, as links.
+fn argument_blocks(command: &Command, arguments: &[&Arg], described: &mut Described) -> Vec<String> {
+    let mut rows = Vec::new();
+    let mut shared: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for arg in arguments {
+        let row = (syntax(arg), description(arg));
+        if let Some((section, flag)) = described.get(&row).zip(arg.get_long()) {
+            shared.entry(section.clone()).or_default().push(format!("`--{flag}`"));
+            continue;
+        }
+
+        if row.1.split(' ').count() >= SHARED_WORDS_MIN {
+            described.insert(row.clone(), link(command));
+        }
+        rows.push(row);
+    }
+
+    let heading = if command.has_subcommands() { "option of all its commands" } else { "argument" };
+    let table = (!rows.is_empty()).then(|| table(heading, rows.into_iter()));
+    let links =
+        Vec::from_iter(shared.iter().map(|(section, flags)| format!("{} as in {section}", flags.join(", "))));
+    let links = (!links.is_empty()).then(|| format!("It takes {}.", links.join("; ")));
+    table.into_iter().chain(links).collect()
 }
 
 fn is_documented(arg: &Arg) -> bool {
@@ -259,6 +285,14 @@ fn settings_and_global_options_are_not_repeated() {
     assert!(!page.contains("`--node-ttl <"));
     // This flag of `kenger init` has a heading in the help, but is not a setting.
     assert!(page.contains("`--port-base <"));
+}
+
+#[test]
+fn a_flag_of_several_commands_is_described_once_for_each_meaning() {
+    let page = page();
+    assert_eq!(page.matches("| Accept stale data; works without a leader |").count(), 1);
+    assert!(page.contains("`--stale` as in [`kengerctl ns list`](#kengerctl-ns-list)"));
+    assert!(page.contains("| `--wait` |") && page.contains("| `--wait[=<TIME>]` |"));
 }
 
 #[test]
