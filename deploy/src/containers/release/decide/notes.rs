@@ -9,7 +9,7 @@ use crate::containers::release::plan::role::{Guess, Part, Reason, Role};
 use crate::containers::release::plan::step::{Need, ONE_SHOTS_WAIT_MAX, Step};
 use crate::containers::release::plan::{Change, DATA_WARNING, Goal, Note, Origin, Plan, WayBack};
 use crate::containers::release::project::definition::Order;
-use crate::containers::release::snapshot::{Instance, Lack, Replaced};
+use crate::containers::release::snapshot::{Freshness, Instance, Lack, Replaced};
 
 pub(super) fn of_release(
     situation: &Situation<'_>,
@@ -272,6 +272,11 @@ fn difference(situation: &Situation<'_>, name: &str, part: Part) -> Option<&'sta
         None => Some("has no container"),
         Some(_) if !situation.is_outdated(name) => None,
         Some(first) if snapshot.image_id_of(name) == Some(&first.template.image) => Some("changed settings"),
+        Some(first)
+            if first.freshness == Freshness::Current && project.definition(name).fetches_image(true) =>
+        {
+            Some("its pull_policy may renew the image")
+        }
         Some(_) => Some("changed image"),
     }
 }
