@@ -1,9 +1,10 @@
 //! `cargo xtask dist`: builds the files of a release in `target/dist`.
 //!
-//! [`pgo`] optimizes the program, and [`glibc`] and [`code_size`] check it. [`stage`] lays it out as it is installed, with its
-//! documentation and the notices of [`licenses`]. [`deb`], [`tarball`] and [`image`] pack the staged files, and [`wheel`] packs
-//! the Python SDK.
+//! [`pgo`] optimizes the program, and [`glibc`] checks it. [`stage`] lays it out as it is installed, with its documentation and the
+//! notices of [`licenses`]. [`deb`], [`tarball`] and [`image`] pack the staged files, and [`wheel`] packs the Python SDK.
+//! [`budget`] warns if the tarball or the [`code_size`] has grown too much.
 
+mod budget;
 mod code_size;
 mod deb;
 mod glibc;
@@ -24,7 +25,7 @@ use stage::Stage;
 pub(crate) use wheel::wheel_name;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The size limits and the compression were measured only there.
+/// The size budgets and the compression were measured only there.
 const IS_AMD64: bool = cfg!(target_arch = "x86_64");
 
 #[derive(Debug, clap::Args)]
@@ -84,20 +85,27 @@ fn release(root: &Path, target: &Path, dist: &Path, options: &Options) -> Result
     let stage = Stage::new(root, target, &program, Purpose::Release)?;
     check_version(&stage.program())?;
     println!("the program needs glibc {}", glibc::check(&stage.program())?);
-    if IS_AMD64 {
-        println!("the program has {:.1} MB of machine code", code_size::check(&stage.program())?);
-    }
+    let code_megabytes = code_size::megabytes(&stage.program())?;
+    println!("the program has {code_megabytes:.1} MB of machine code");
 
     empty_directory(dist)?;
     deb::build(root, target, &stage, options.revision, dist)?;
-    tarball::build(&stage, dist)?;
+    let tarball_megabytes = megabytes(&tarball::build(&stage, dist)?)?;
     wheel::build(root, &stage.directory.join("venv"), dist)?;
     if docker::engine_answers() {
         image::build(root, target, &stage, options.bootstrap, dist)?;
     } else {
         println!("skipped the container image: no Docker engine is running");
     }
-    write_checksums(dist)
+    write_checksums(dist)?;
+
+    // Last, so that the output of the builds does not hide them.
+    if IS_AMD64 {
+        let warnings =
+            [budget::MACHINE_CODE.warning(code_megabytes), budget::TARBALL.warning(tarball_megabytes)];
+        warnings.iter().flatten().for_each(|warning| eprintln!("warning: {warning}"));
+    }
+    Ok(())
 }
 
 /// Arguments after a `--` go to the compiler, for the last crate only.

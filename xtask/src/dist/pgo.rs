@@ -8,7 +8,7 @@ use super::{at, cargo_build, empty_directory, output};
 use crate::{bench, tools};
 
 /// Makes LLD keep hot code together, and place similar functions side by side. In its default order, the program compresses
-/// too badly for the tarball's limit.
+/// too badly for the tarball's budget.
 const LLD_LAYOUT: &str = "-Clink-arg=-Wl,-z,keep-text-section-prefix,--bp-compression-sort=both";
 
 /// Returns the path of the optimized program.

@@ -46,7 +46,7 @@ impl Stage {
 
     fn add_programs(&self, program: &Path) -> Result<(), String> {
         let link = self.create_directory("bin")?.join("kengerctl");
-        // The symbols would take the tarball beyond its limit.
+        // The symbols would take the tarball beyond its budget.
         output(Command::new("strip").args(["--strip-all", "-o"]).arg(self.program()).arg(program))?;
         symlink("kenger", &link).map_err(at(&link))
     }

@@ -1,13 +1,12 @@
 //! The tarball: `bin` and `share` in one directory, to be unpacked into `/usr/local`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{IS_AMD64, Stage, file_stem, megabytes, output};
+use super::{IS_AMD64, Stage, file_stem, output};
 
-const MEGABYTES_MAX: f64 = 15.0;
-
-pub(super) fn build(stage: &Stage, dist: &Path) -> Result<(), String> {
+/// Returns the path of the tarball.
+pub(super) fn build(stage: &Stage, dist: &Path) -> Result<PathBuf, String> {
     let name = file_stem();
     let tarball = dist.join(format!("{name}.tar.xz"));
 
@@ -20,10 +19,32 @@ pub(super) fn build(stage: &Stage, dist: &Path) -> Result<(), String> {
     // Only Debian's zsh knows `vendor-completions`, and only below `/usr`.
     tar.arg("--transform=s,zsh/vendor-completions,zsh/site-functions,");
     output(tar.arg("--file").arg(&tarball).arg("--directory").arg(&stage.prefix).args(["bin", "share"]))?;
+    Ok(tarball)
+}
 
-    let size = megabytes(&tarball)?;
-    if IS_AMD64 && size > MEGABYTES_MAX {
-        return Err(format!("{} has {size:.1} MB; the limit is {MEGABYTES_MAX} MB", tarball.display()));
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, File};
+    use std::io::{self, Read};
+
+    use super::*;
+    use crate::dist::{Purpose, budget, megabytes};
+
+    #[test]
+    #[ignore = "needs xz, and compresses for seconds"]
+    fn a_tarball_beyond_its_budget_is_delivered() {
+        let directory = tempfile::tempdir().unwrap();
+        let prefix = directory.path().join("release");
+        fs::create_dir_all(prefix.join("bin")).unwrap();
+        fs::create_dir_all(prefix.join("share")).unwrap();
+        let stage = Stage { directory: directory.path().into(), prefix, purpose: Purpose::Release };
+        let mut incompressible = File::open("/dev/urandom").unwrap().take(15_100_000);
+        io::copy(&mut incompressible, &mut File::create(stage.program()).unwrap()).unwrap();
+
+        let tarball = build(&stage, directory.path()).unwrap();
+
+        assert!(budget::TARBALL.warning(megabytes(&tarball).unwrap()).is_some());
+        let listing = output(Command::new("tar").args(["--list", "--file"]).arg(&tarball)).unwrap();
+        assert!(listing.contains(&format!("{}/bin/kenger\n", file_stem())), "{listing}");
     }
-    Ok(())
 }

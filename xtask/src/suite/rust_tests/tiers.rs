@@ -77,6 +77,7 @@ const ALL: &[&str] = &[
     "kenger-state::properties each_registration_",
     "kenger-state::properties later_commands_",
     "kenger::program kengerctl::registry::the_route_benchmark_",
+    "xtask dist::tarball::",
     // Disk faults with the optional engine. CI has them with sled.
     "kenger-cluster storage::tests::disk_full::redb_",
     "kenger-cluster storage::tests::flipped_bits::redb_",
