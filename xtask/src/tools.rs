@@ -58,6 +58,36 @@ pub(crate) fn cargo_deb(target: &Path) -> Result<PathBuf, String> {
     Tool { name: "cargo-deb", version: "3.8.0", target }.compile(&["--no-default-features"])
 }
 
+/// Returns the `rustc` of a toolchain with the standard library for macOS, and with its source for other targets.
+pub(crate) fn cross_rustc(target: &Path) -> Result<PathBuf, String> {
+    const VERSION: &str = "1.96.0";
+    let prefix = target.join(format!("rust-{VERSION}"));
+    let program = prefix.join("bin/rustc");
+    if !program.is_file() {
+        let host = format!("rust-std-{}-unknown-linux-gnu", std::env::consts::ARCH);
+        let names = ["rust", "rust-src", &host, "rust-std-aarch64-apple-darwin"];
+        let pinned = names.map(|name| format!("{name}={VERSION}"));
+        // The dependencies are a C toolchain, which the machine has already.
+        let arguments: Vec<_> = pinned.iter().map(String::as_str).chain(["--no-deps"]).collect();
+        packages::install_from_conda_forge(&prefix, &arguments)?;
+    }
+    Ok(program)
+}
+
+/// Installs the Zig project's own wheel, so that a contributor with rustup needs no micromamba.
+pub(crate) fn zig(target: &Path, python: &Path) -> Result<PathBuf, String> {
+    const VERSION: &str = "0.15.2";
+    let directory = target.join(format!("zig-{VERSION}"));
+    let program = directory.join("ziglang/zig");
+    if !program.is_file() {
+        let mut pip = Command::new(python);
+        pip.args(["-m", "pip", "install", "--no-compile", "--quiet", "--disable-pip-version-check"]);
+        pip.arg(format!("ziglang=={VERSION}")).arg("--target").arg(&directory);
+        process::run(&mut pip, packages::INSTALL_LIMIT).result?;
+    }
+    Ok(program)
+}
+
 struct Tool<'a> {
     name: &'static str,
     version: &'a str,

@@ -88,6 +88,22 @@ pub(super) const JAVA: &[Tool] = &[
     Tool { probe: Probe::Program("mvn"), package: "maven", needed_for: "Java applications" },
 ];
 
+pub(super) const ARM64_COMPILER: &[Tool] = &[
+    Tool {
+        probe: Probe::Program("aarch64-linux-gnu-gcc"),
+        package: "gcc-aarch64-linux-gnu",
+        needed_for: "arm64",
+    },
+    Tool {
+        probe: Probe::Runs(&["test", "-e", "/usr/aarch64-linux-gnu/include/stdio.h"]),
+        package: "libc6-dev-arm64-cross",
+        needed_for: "arm64",
+    },
+];
+
+pub(super) const QEMU: &[Tool] =
+    &[Tool { probe: Probe::Program("qemu-aarch64"), package: "qemu-user", needed_for: "arm64" }];
+
 pub(super) const DOCKER_TOOLS: &[Tool] = &[
     Tool { probe: Probe::Program("debootstrap"), package: "debootstrap", needed_for: "base images" },
     Tool {

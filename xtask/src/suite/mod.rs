@@ -6,6 +6,7 @@
 
 mod artifacts;
 mod background;
+mod cross;
 mod filter;
 mod lints;
 mod log;

@@ -86,6 +86,7 @@ impl Suite {
         self.python_servers();
         self.discovery_applications();
         self.upgrades(&tests);
+        self.other_systems();
         if tier == Tier::All {
             self.packages_and_containers(options, &tests);
         }

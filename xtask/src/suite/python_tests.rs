@@ -12,6 +12,7 @@ const STEPS: &[(&str, &str)] = &[
     ("tests/access/", "restrictions before real servers"),
     ("tests/availability/test_beside_nginx.py", "availability beside nginx"),
     ("tests/availability/", "availability"),
+    ("tests/compatibility/test_arm64.py", "arm64 under qemu"),
     ("tests/compatibility/", "compatibility"),
     ("tests/compose/test_agent.py", "label agent"),
     ("tests/compose/test_each_push.py", "releases on an engine"),
