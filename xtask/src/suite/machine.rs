@@ -88,6 +88,9 @@ pub(super) const JAVA: &[Tool] = &[
     Tool { probe: Probe::Program("mvn"), package: "maven", needed_for: "Java applications" },
 ];
 
+pub(super) const GIT: &[Tool] =
+    &[Tool { probe: Probe::Program("git"), package: "git", needed_for: "installation by git URL" }];
+
 pub(super) const ARM64_COMPILER: &[Tool] = &[
     Tool {
         probe: Probe::Program("aarch64-linux-gnu-gcc"),

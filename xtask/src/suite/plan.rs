@@ -86,6 +86,10 @@ impl Suite {
         self.python_servers();
         self.discovery_applications();
         self.upgrades(&tests);
+        self.prepare_and_check("installation from git", |suite| {
+            suite.require(machine::GIT)?;
+            suite.pytest("installation from git", &[])
+        });
         self.other_systems();
         if tier == Tier::All {
             self.packages_and_containers(options, &tests);

@@ -44,6 +44,7 @@ const STEPS: &[(&str, &str)] = &[
     ("tests/openapi/test_generated_requests.py", "generated requests"),
     ("tests/openapi/test_openapi_generator.py", "openapi-generator"),
     ("tests/openapi/", "openapi"),
+    ("tests/package/test_from_git.py", "installation from git"),
     ("tests/package/", "package contents"),
     ("tests/releases/", "releases of real sites"),
 ];

@@ -108,6 +108,7 @@ const STEPS: &[Step] = &[
     step("rollouts with the latest release", All, &[BUILD, SYSTEM, PYTHON, "build of the latest release"]),
     step("rollouts and upgrade with 0.3", All, &[BUILD, SYSTEM, PYTHON, "build of 0.3"]),
     step("upgrade from 0.1", All, &[BUILD, SYSTEM, PYTHON, "build of 0.1"]),
+    step("installation from git", All, &[PROGRAMS, SYSTEM, PYTHON]),
     step("client for macOS", All, &[PYTHON]),
     step("rust sdk for macOS", All, &[PYTHON]),
     step("build for arm64", All, &[]),
