@@ -26,10 +26,14 @@ const BASE: u16 = 5000;
 const SYSTEM_PORTS: [u16; 3] = [5100, 5200, 18080];
 /// The ports of the services that the reader starts.
 const SERVICE_PORTS: [u16; 2] = [7003, 8000];
+/// The ports of the nodes that `caller.py` can find.
+const NODE_PORTS: [u16; 3] = [7001, 7002, 8000];
 
 /// It needs a network, so the test uses a Python that has the packages.
-const INSTALLATION: &str =
-    "python3 -m venv target/venv && target/venv/bin/pip install ./sdk/python flask\ntarget/venv/bin/python";
+const INSTALLATION: &str = "python3 -m venv target/venv && target/venv/bin/pip install ./sdk/python flask\n";
+const INSTALLED_PYTHON: &str = "target/venv/bin/python";
+/// The files in which the reader saves the Python blocks.
+const PYTHON_FILES: [&str; 2] = ["hello.py", "caller.py"];
 
 /// Returns the shell blocks of a text, without indentation and comments.
 fn shell_blocks(text: &str) -> Vec<String> {
@@ -58,6 +62,7 @@ fn shell(clone: &Path, block: &str) -> Command {
     let mut command = Command::new("bash");
     command.args(["-e", "-o", "pipefail", "-O", "expand_aliases", "-c", block]).current_dir(clone);
     command.env("HOME", clone).env_remove("XDG_CONFIG_HOME").env("no_proxy", "*");
+    command.env("KENGER_CACHE_DIR", clone.join("cache"));
     command
 }
 
@@ -123,14 +128,17 @@ fn the_quick_start_works_in_a_fresh_clone() {
     fs::create_dir(cargo.parent().unwrap()).unwrap();
     fs::write(&cargo, move_ports(CARGO, base)).unwrap();
     fs::set_permissions(&cargo, fs::Permissions::from_mode(0o755)).unwrap();
-    let (service, _) = ENGLISH.split_once("```python\n").unwrap().1.split_once("```").unwrap();
-    fs::write(clone.path().join("hello.py"), move_ports(service, base)).unwrap();
+    for (file, rest) in PYTHON_FILES.iter().zip(ENGLISH.split("```python\n").skip(1)) {
+        let (program, _) = rest.split_once("```").unwrap();
+        fs::write(clone.path().join(file), move_ports(program, base)).unwrap();
+    }
 
     let (terminals, shown) = Terminals::open(clone.path(), start);
     wait_until("the system is up", || shown.text().contains("kill -9"));
     let kill_leader = shown.text().lines().find(|line| line.contains("kill -9")).unwrap().to_owned();
     let script = move_ports(&tasks.join("\n"), base);
-    let script = script.replace(INSTALLATION, &python).replace("kill -9 PID", &kill_leader);
+    let script = script.replace(INSTALLATION, "").replace(INSTALLED_PYTHON, &python);
+    let script = script.replace("kill -9 PID", &kill_leader);
     let output = terminals.run(&format!("trap 'kill $(jobs -p) || true; wait' EXIT\n{script}"));
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{out}\n{err}");
@@ -140,6 +148,8 @@ fn the_quick_start_works_in_a_fresh_clone() {
         assert!(out.contains(expected), "{expected:?} is not in:\n{out}\n{err}");
     }
     assert!(out.lines().any(|line| line.starts_with("leader") && line.contains(", for ")), "{out}");
+    let calls = NODE_PORTS.map(|port| format!("call 127.0.0.1:{} with limit 30\n", base + (port - BASE)));
+    assert!(calls.iter().any(|call| out.contains(call)), "{out}");
 
     let counts = out.lines().filter_map(|line| line.trim().split_once(' '));
     let served = counts.filter(|(_, body)| ["hello", "v1", "v2"].contains(body));
