@@ -45,7 +45,8 @@ def endpoints(*ports):
 def test_a_push_follows_every_subscription_and_has_the_time_of_day(cluster):
     register(cluster, "p-push", 81)
     with Connection(cluster.hosts[1]) as client:
-        for _ in range(3):
+        # Only some pushes are made in the millisecond of their response.
+        for _ in range(30):
             before_ms = int(time.time() * 1_000)
             responded_ms = client.subscribe("p-push")["lastRefTime"]
             eventually(lambda since=responded_ms: any(push["lastRefTime"] > since for push in client.pushes))

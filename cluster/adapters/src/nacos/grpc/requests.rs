@@ -257,8 +257,8 @@ impl Call<'_> {
 
         let selection = self.session.selection(&request.clusters, false);
         let subscription = Subscription::Service { service: service.clone(), selection: selection.clone() };
-        // Before subscribing, so that every push is newer.
-        let now_ms = self.session.subscribers.clock.now_ms().await;
+        // Dated before the subscription, so that every push is newer, even one within the same millisecond.
+        let before_ms = self.session.subscribers.clock.now_ms().await.saturating_sub(1);
         if request.subscribe {
             self.session.subscribe(subscription)?;
         } else {
@@ -266,7 +266,7 @@ impl Call<'_> {
         }
         // Read after subscribing, so that no change is missed.
         let view = self.principal.read(Freshness::Stale).await?;
-        Ok(json!({"serviceInfo": service.info(&view, &selection, now_ms)?}))
+        Ok(json!({"serviceInfo": service.info(&view, &selection, before_ms)?}))
     }
 
     async fn query(&self, request: &NamingRequest) -> Result<Value> {
