@@ -97,6 +97,50 @@ def test_a_worker_whose_pull_fails_is_built_and_its_old_image_is_kept(start):
         assert f"CODE={code}" in notes.inspect("json .Config.Env", "worker")
 
 
+@pytest.mark.parametrize(
+    ("builder", "policy", "puller"),
+    [("web", "missing", "worker"), ("web", "missing", "migrate"), ("worker", "build", "migrate")],
+)
+def test_a_pull_may_fail_if_another_service_builds_the_image(start, builder, policy, puller):
+    def pull(services):
+        for fields in services.values():
+            fields["image"] = f"localhost:1/{notes.directory.name}"
+        services[puller]["pull_policy"] = "always"
+
+    def codes():
+        return {name: notes.inspect("json .Config.Env", name) for name in ["web", "migrate", "worker"]}
+
+    notes = start(with_job(alone()))
+    # The first image is missing. Later ones are built only by hand, unless the policy is `build`.
+    for code, is_built, expected in [
+        ("one", False, "one"),
+        ("two", False, "two" if policy == "build" else "one"),
+        ("three", True, "three"),
+    ]:
+        write_built_project(notes, code, **{builder: policy})
+        edit_services(notes, pull)
+        if is_built:
+            notes.compose("build")
+        notes.release("--now")
+        assert all(f"CODE={expected}" in variables for variables in codes().values()), codes()
+
+
+def test_a_failed_pull_of_an_image_that_nothing_builds_changes_nothing(start):
+    def pull_worker(services):
+        services["worker"] |= {"pull_policy": "always"}
+        for fields in services.values():
+            fields["image"] = image
+
+    notes = start(with_job(alone()))
+    image = f"localhost:1/{notes.directory.name}"
+    docker("tag", SERVERS, image)
+    before = runs(notes, "web", "worker")
+    notes.edit("v2")
+    edit_services(notes, pull_worker)
+    assert "cannot get the image of worker" in notes.release("--now", code=76)
+    assert runs(notes, "web", "worker") == before
+
+
 def test_a_running_migration_is_not_killed_by_the_next_release(start):
     notes = start_and_migrate(start, with_init())
     notes.edit("v2", "slow migration")

@@ -84,17 +84,26 @@ fn announce_fetch(service: &Service<'_>, name: &str) {
     remark(&format!("pulling or building {}", service.project.image_of(name)));
 }
 
+/// As with `docker compose up`, a pull may fail if any service builds the image.
 async fn fetch(service: &Service<'_>, name: &str) -> Result<()> {
     announce_fetch(service, name);
-    let definition = service.project.definition(name);
-    if definition.pulls_before_build() && service.compose(&["--progress=quiet", "pull", name]).await.is_ok() {
+    let project = &service.project;
+    let run = async |command: &str, target: &str| {
+        service.compose(&["--progress=quiet", command, target]).await.map_err(|error| {
+            CommandError::RolloutFailed(format!("cannot get the image of {name}: {}", error.describe().0))
+        })
+    };
+    let Some(builder) = project.builder_for(name) else { return run("pull", name).await };
+
+    let is_own = builder == name;
+    if (!is_own || project.definition(name).pulls_before_build()) && run("pull", name).await.is_ok() {
         return Ok(());
     }
-
-    let command = if definition.build.is_some() { "build" } else { "pull" };
-    service.compose(&["--progress=quiet", command, name]).await.map_err(|error| {
-        CommandError::RolloutFailed(format!("cannot get the image of {name}: {}", error.describe().0))
-    })
+    let is_present = !service.host.images(&[project.image_of(name)].into()).await?.is_empty();
+    if is_own || project.definition(builder).fetches_image(is_present) {
+        run("build", builder).await?;
+    }
+    Ok(())
 }
 
 pub(super) async fn carry_out(

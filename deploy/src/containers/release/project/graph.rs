@@ -94,6 +94,16 @@ impl Project {
         named.unwrap_or_else(|| format!("{}-{service}", self.name))
     }
 
+    /// Returns a service that can build the image of this one: itself, or else preferably one whose `pull_policy` renews the image.
+    pub(crate) fn builder_for(&self, service: &str) -> Option<&str> {
+        let image = self.image_of(service);
+        let builders =
+            self.services.iter().filter(|(name, own)| own.build.is_some() && self.image_of(name) == image);
+        builders
+            .max_by_key(|(name, own)| (*name == service, own.fetches_image(true)))
+            .map(|(name, _)| name.as_str())
+    }
+
     /// Returns true if two services have the same image, or build theirs from the same Dockerfile.
     pub(crate) fn share_code(&self, one: &str, other: &str) -> bool {
         let build = |name| self.services.get(name).and_then(|definition| definition.build.as_ref());
