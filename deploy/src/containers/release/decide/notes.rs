@@ -272,10 +272,12 @@ fn difference(situation: &Situation<'_>, name: &str, part: Part) -> Option<&'sta
         None => Some("has no container"),
         Some(_) if !situation.is_outdated(name) => None,
         Some(first) if snapshot.image_id_of(name) == Some(&first.template.image) => Some("changed settings"),
-        Some(first)
-            if first.freshness == Freshness::Current && project.definition(name).fetches_image(true) =>
-        {
-            Some("its pull_policy may renew the image")
+        // Only a pull or a build would show whether the image changes.
+        Some(first) if snapshot.image_id_of(name).is_none() && project.renews_image_of(name) => {
+            Some(match first.freshness {
+                Freshness::Outdated => "changed settings or image",
+                Freshness::Current | Freshness::Unknown => "a pull_policy may renew its image",
+            })
         }
         Some(_) => Some("changed image"),
     }

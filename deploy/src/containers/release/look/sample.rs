@@ -7,7 +7,6 @@ use super::engine::Inventory;
 use crate::containers::container::Container;
 use crate::containers::release::docker::sample;
 use crate::containers::release::docker::service::Service;
-use crate::containers::release::project::definition::Definition;
 use crate::containers::release::snapshot::{Lack, Sample, Template};
 use crate::{CommandError, Result};
 
@@ -62,10 +61,8 @@ fn as_replacement(service: &Service<'_>, model: &Container, inventory: &Inventor
 fn find_lack(service: &Service<'_>, inventory: &Inventory, forecast: &Forecast) -> Option<Lack> {
     let project = &service.project;
     let image = project.image_of(service.name);
-    let renews =
-        |(name, other): (&str, &Definition)| project.image_of(name) == image && other.fetches_image(true);
     if service.definition.fetches_image(inventory.tags.contains_key(&image))
-        || project.with_containers().any(renews)
+        || project.renews_image_of(service.name)
     {
         return Some(Lack::Image(image));
     }

@@ -104,6 +104,12 @@ impl Project {
             .map(|(name, _)| name.as_str())
     }
 
+    /// Returns true if any `pull_policy` lets Compose pull or build a service's image although it is present.
+    pub(crate) fn renews_image_of(&self, service: &str) -> bool {
+        let image = self.image_of(service);
+        self.with_containers().any(|(name, own)| self.image_of(name) == image && own.fetches_image(true))
+    }
+
     /// Returns true if two services have the same image, or build theirs from the same Dockerfile.
     pub(crate) fn share_code(&self, one: &str, other: &str) -> bool {
         let build = |name| self.services.get(name).and_then(|definition| definition.build.as_ref());
