@@ -15,7 +15,7 @@ from .exceptions import (
 )
 from .registry import ServiceRegistry
 
-__version__ = "0.12.0"
+__version__ = "0.13.0"
 __all__ = [
     "AuthenticationError",
     "ConfigUpdate",
