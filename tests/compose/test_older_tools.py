@@ -15,10 +15,11 @@ OLD_BINS = {
     "0.8": os.environ.get("KENGER_TEST_BIN_0_8"),
     "0.9": os.environ.get("KENGER_TEST_BIN_0_9"),
     "0.10": os.environ.get("KENGER_TEST_BIN_0_10"),
-    "0.11": os.environ.get("KENGER_OLD_BIN"),
+    "0.11": os.environ.get("KENGER_TEST_BIN_0_11"),
+    "0.12": os.environ.get("KENGER_OLD_BIN"),
 }
 needs_old_releases = pytest.mark.skipif(
-    not all(OLD_BINS.values()), reason="needs releases 0.8 to 0.11: cargo xtask test --step docker-servers"
+    not all(OLD_BINS.values()), reason="needs releases 0.8 to 0.12: cargo xtask test --step docker-servers"
 )
 
 

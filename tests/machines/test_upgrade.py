@@ -22,7 +22,8 @@ class Release(NamedTuple):
 
 
 # As in xtask/src/upgrade.rs.
-LATEST_RELEASE = Release("0.11", "7d04afbb", "KENGER_OLD_BIN")
+LATEST_RELEASE = Release("0.12", "09d0a006", "KENGER_OLD_BIN")
+RELEASE_0_11 = Release("0.11", "7d04afbb", "KENGER_TEST_BIN_0_11")
 RELEASE_0_10 = Release("0.10", "57b2208b", "KENGER_TEST_BIN_0_10")
 
 
@@ -84,7 +85,7 @@ def test_links_and_stops_of_release_0_10(lab, monkeypatch):
     runs_the_files_of(machine, "v5")
 
 
-@pytest.mark.parametrize("release", [RELEASE_0_10, LATEST_RELEASE], ids=lambda release: release.number)
+@pytest.mark.parametrize("release", [RELEASE_0_10, RELEASE_0_11], ids=lambda release: release.number)
 def test_a_program_that_a_release_has_resolved(lab: Lab, monkeypatch: pytest.MonkeyPatch, release: Release) -> None:
     machine = old_machine(lab, monkeypatch, release)
     install_launcher(machine, "/opt/20", "/opt/runtime")

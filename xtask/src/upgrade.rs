@@ -45,8 +45,10 @@ pub(crate) const RELEASE_0_8: &str = "033bb8b8";
 pub(crate) const RELEASE_0_9: &str = "051d1a11";
 /// Its `kenger deploy` keeps links in a command unresolved.
 pub(crate) const RELEASE_0_10: &str = "57b2208b";
-/// Release 0.11.
-pub(crate) const LATEST_RELEASE: &str = "7d04afbb";
+/// Its `kenger deploy` records the program's path with all links resolved.
+pub(crate) const RELEASE_0_11: &str = "7d04afbb";
+/// Release 0.12.
+pub(crate) const LATEST_RELEASE: &str = "09d0a006";
 /// Long enough to upgrade three members.
 pub(crate) const SECONDS_DEFAULT: u32 = 40;
 

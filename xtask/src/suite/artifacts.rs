@@ -23,6 +23,8 @@ const BIN_0_8: &str = "KENGER_TEST_BIN_0_8";
 const BIN_0_9: &str = "KENGER_TEST_BIN_0_9";
 /// `kenger` of release 0.10.
 const BIN_0_10: &str = "KENGER_TEST_BIN_0_10";
+/// `kenger` of release 0.11.
+const BIN_0_11: &str = "KENGER_TEST_BIN_0_11";
 /// The image with systemd, in which the package is installed.
 const MACHINE_IMAGE: &str = "KENGER_TEST_MACHINE_IMAGE";
 /// The same with PostgreSQL.
@@ -74,8 +76,10 @@ impl Suite {
 
     fn upgraded_applications(&self) -> Result<Done, Outcome> {
         let mut pytest = self.pytest(&self.current_step, &[])?;
-        let program = upgrade::build(&self.root, upgrade::RELEASE_0_10).map_err(Outcome::Failed)?;
-        Ok(self.run(pytest.env(BIN_0_10, program)))
+        for (variable, commit) in [(BIN_0_10, upgrade::RELEASE_0_10), (BIN_0_11, upgrade::RELEASE_0_11)] {
+            pytest.env(variable, upgrade::build(&self.root, commit).map_err(Outcome::Failed)?);
+        }
+        Ok(self.run(&mut pytest))
     }
 
     fn real_applications(&mut self) {
@@ -146,6 +150,7 @@ impl Suite {
             (BIN_0_8, upgrade::RELEASE_0_8),
             (BIN_0_9, upgrade::RELEASE_0_9),
             (BIN_0_10, upgrade::RELEASE_0_10),
+            (BIN_0_11, upgrade::RELEASE_0_11),
         ] {
             pytest.env(variable, upgrade::build(&self.root, commit).map_err(Outcome::Failed)?);
         }
