@@ -20,6 +20,8 @@ mod v0_9;
 mod v0_10;
 #[rustfmt::skip]
 mod v0_11;
+#[rustfmt::skip]
+mod v0_12;
 
 use std::any::TypeId;
 
