@@ -18,6 +18,14 @@ x-admin: &admin
     KENGER_PIN_FILE: /etc/kenger/pin
 
 services:
+  # Your containers reach the registry through the gateway, so the public token `change-me` must not work.
+  secrets: &no-public-token
+    environment: { NO_PUBLIC_TOKEN: "true" }
+  # Only `secrets` reads it. Here, it makes Compose recreate members that still accept the token.
+  member-1: *no-public-token
+  member-2: *no-public-token
+  member-3: *no-public-token
+
   pin:
     command: [compose, pin, --issue-tokens]
     volumes: ["gateway-secrets:/secrets/gateway", "agent-secrets:/secrets/agent"]

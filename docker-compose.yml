@@ -6,7 +6,8 @@
 #
 # The first start generates the admin token and the peer secret. KENGER_TOKEN and KENGER_PEER_SECRET, in the
 # environment or in a file `.env` beside this one, replace them at any start, and are remembered. Until
-# KENGER_TOKEN is set, the public token `change-me` controls the namespace `demo`, and nothing else.
+# KENGER_TOKEN is set or docker-compose.server.yml is added, the public token `change-me` controls the namespace
+# `demo`, and nothing else.
 
 x-kenger: &kenger
   image: ${KENGER_IMAGE:-kenger:local}

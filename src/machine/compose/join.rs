@@ -8,10 +8,8 @@ use kenger_sdk::{Client, Endpoint};
 use kenger_types::token::{MachineRole, TokenRedeem};
 use kenger_types::{parse, trust};
 
-use super::claims;
-use super::secrets::{HAS_PUBLIC_DEMO_TOKEN, PUBLIC_TOKEN};
-use super::volumes::{self, ADMIN_TOKEN, AGENT_TOKEN, ISSUED_GATEWAY_TOKEN, JOIN, PEER_SECRET};
-use crate::machine::secret;
+use super::volumes::{self, AGENT_TOKEN, ISSUED_GATEWAY_TOKEN, JOIN, PEER_SECRET};
+use super::{claims, secrets};
 
 pub(super) async fn prepare(address: IpAddr, invitation: &str) -> Result<()> {
     let _lock = volumes::lock().await?;
@@ -21,10 +19,7 @@ pub(super) async fn prepare(address: IpAddr, invitation: &str) -> Result<()> {
     }
 
     // The member's API is about to be published.
-    if volumes::read(ADMIN_TOKEN)?.is_none_or(|token| token == PUBLIC_TOKEN) {
-        volumes::write(ADMIN_TOKEN, &secret::generate())?;
-    }
-    volumes::remove(HAS_PUBLIC_DEMO_TOKEN)
+    secrets::disable_public_token()
 }
 
 /// Everything that can fail is checked first, because an invitation works only once.

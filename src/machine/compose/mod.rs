@@ -35,6 +35,9 @@ pub(crate) enum ComposeCommand {
         /// Peer secret that replaces the stored one
         #[arg(long, env = "GIVEN_PEER_SECRET", hide_env_values = true, default_value = "")]
         peer_secret: String,
+        /// Disable the public token, and remember that
+        #[arg(long, env = "NO_PUBLIC_TOKEN")]
+        no_public_token: bool,
     },
     /// Copy the cluster's pin for clients, and finish a rotation of the peer secret
     Pin {
@@ -75,7 +78,9 @@ pub(crate) enum ComposeCommand {
 
 pub(crate) fn run(command: ComposeCommand) -> ExitCode {
     match command {
-        ComposeCommand::Secrets { token, peer_secret } => block_on(secrets::store(&token, &peer_secret)),
+        ComposeCommand::Secrets { token, peer_secret, no_public_token } => {
+            block_on(secrets::store(&token, &peer_secret, !no_public_token))
+        }
         ComposeCommand::Pin { endpoints, issue_tokens, address } => {
             block_on(pin::publish(&endpoints, issue_tokens, address))
         }

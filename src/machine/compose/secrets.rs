@@ -10,16 +10,16 @@ use crate::machine::secret;
 use crate::settings::PEER_SECRET_BYTES;
 
 const SETTINGS: &str = "/secrets/member/member.toml";
-pub(super) const HAS_PUBLIC_DEMO_TOKEN: &str = "/secrets/member/has-demo-token";
+const HAS_PUBLIC_DEMO_TOKEN: &str = "/secrets/member/has-demo-token";
 const GATEWAY_TOKEN: &str = "/secrets/gateway/token";
 const DEMO_TOKEN: &str = "/secrets/demo/token";
 
 /// The defaults of `docker-compose.yml` up to release 0.3.
-pub(super) const PUBLIC_TOKEN: &str = "change-me";
+const PUBLIC_TOKEN: &str = "change-me";
 const PUBLIC_PEER_SECRET: &str = "change-me-change-me";
 
 /// An empty argument keeps the stored secret.
-pub(super) async fn store(token: &str, peer_secret: &str) -> Result<()> {
+pub(super) async fn store(token: &str, peer_secret: &str, has_public_token: bool) -> Result<()> {
     // Checked before any change: a stored secret becomes the previous one, which must be valid, too.
     let token = non_empty(token).map(parse::token).transpose();
     let token = token.map_err(|error| CommandError::Usage(format!("KENGER_TOKEN: {error}")))?;
@@ -43,6 +43,9 @@ pub(super) async fn store(token: &str, peer_secret: &str) -> Result<()> {
         }
     }
 
+    if !has_public_token {
+        disable_public_token()?;
+    }
     if let Some(token) = token {
         volumes::remove(HAS_PUBLIC_DEMO_TOKEN)?;
         volumes::write(ADMIN_TOKEN, token)?;
@@ -59,6 +62,14 @@ pub(super) async fn store(token: &str, peer_secret: &str) -> Result<()> {
         }
     }
     volumes::write(SETTINGS, &member_settings()?)
+}
+
+/// The caller has the lock of the volumes.
+pub(super) fn disable_public_token() -> Result<()> {
+    if volumes::read(ADMIN_TOKEN)?.is_none_or(|token| token == PUBLIC_TOKEN) {
+        volumes::write(ADMIN_TOKEN, &secret::generate())?;
+    }
+    volumes::remove(HAS_PUBLIC_DEMO_TOKEN)
 }
 
 fn non_empty(text: &str) -> Option<&str> {

@@ -41,3 +41,14 @@ rm /secrets/*/* /members/3/compose-has-secrets
 store "" ""
 has token change-me
 has previous-peer-secret change-me-change-me
+
+# The file for servers replaces that token, and disables the one for the demo for good.
+NO_PUBLIC_TOKEN=true store "" ""
+fails has token change-me
+rm /secrets/*/* /members/*/identity.json
+store "" ""
+grep -q change-me member.toml
+NO_PUBLIC_TOKEN=true store "" ""
+fails grep -q change-me member.toml
+store "" ""
+fails grep -q change-me member.toml
