@@ -7,11 +7,27 @@ use std::path::Path;
 
 use kenger_deploy::Result;
 use kenger_deploy::machine::layout::{Access, Layout};
-use kenger_deploy::machine::network::{AUTO_PORTS, CLOSED, NFT, Ports};
+use kenger_deploy::machine::network::{self, AUTO_PORTS, CLOSED, NFT, Ports};
 use kenger_deploy::machine::systemd;
 use kenger_deploy::process::terminal;
+use kenger_net::is_private;
 
 use super::nat;
+
+/// Asks before the applications' ports, which are plaintext and lie behind all routes, open at a public address.
+pub(super) fn confirm_public(layout: &Layout, address: IpAddr, yes: bool) -> Result<()> {
+    if is_private(address) || !is_private(network::address(layout)) {
+        return Ok(());
+    }
+
+    let (first, last) = AUTO_PORTS.into_inner();
+    terminal::warn(&format!(
+        "{address} is a public address. Everyone could reach this machine's applications there on the ports {first}-{last}, in \
+         plaintext and past the passwords and allow lists of their routes. Name an --address in a private network or in a VPN \
+         such as WireGuard, or first allow only your machines on these ports in your provider's firewall"
+    ));
+    terminal::confirm(&format!("open these ports at {address}"), yes)
+}
 
 /// Writes and loads the rules. `member` has the ports of this machine's member.
 pub(super) async fn apply(layout: &Layout, address: IpAddr, member: Option<Ports>) -> Result<()> {

@@ -42,6 +42,9 @@ pub(crate) struct InviteCommand {
     address: Option<IpAddr>,
     #[command(flatten)]
     nat: NatFlag,
+    /// Do not ask before the applications' ports open at a public address
+    #[arg(short, long)]
+    yes: bool,
     /// The machine runs `kenger init --foreground`
     #[arg(long)]
     foreground: bool,
@@ -83,6 +86,7 @@ async fn invite(command: &InviteCommand) -> Result<()> {
 
     // Before the member is opened, so that a rejected request changes nothing.
     check_applications(&admin, nat::local_address(&layout, address)).await?;
+    firewall::confirm_public(&layout, address, command.yes)?;
     let invitation = create_invitation(&admin, rights.clone(), command.ttl).await?;
     open(&layout, &admin, member, api).await?;
     inventory::claim_tokens(&layout, &admin).await;
@@ -135,11 +139,6 @@ async fn open(layout: &Layout, admin: &Client, mut member: SettingsFile, api: So
             remark(
                 "if your provider forwards a public address to it, close these ports in the provider's firewall",
             );
-        } else {
-            warn(&format!(
-                "{address} is a public address, where applications serve in plaintext; allow only your machines in a \
-                 firewall, or run this again with a private --address"
-            ));
         }
 
         member.listen_at(address, ports);

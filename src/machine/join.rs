@@ -16,6 +16,7 @@ use kenger_types::reason::code;
 use kenger_types::token::{Enrollment, MachineRole, TokenRedeem};
 use kenger_types::{parse, trust};
 
+use super::firewall;
 use super::nat::NatFlag;
 use super::setup::{MachineArgs, Setup};
 
@@ -32,6 +33,9 @@ pub(crate) struct JoinCommand {
     address: Option<IpAddr>,
     #[command(flatten)]
     nat: NatFlag,
+    /// Do not ask before the applications' ports open at a public address
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     machine: MachineArgs,
 }
@@ -49,7 +53,7 @@ async fn join(command: &JoinCommand, setup: &Setup<'_>) -> Result<()> {
             return Err(CommandError::Usage(message));
         }
         command.nat.verify(layout, command.address).await?;
-        enroll(setup, member, invitation, command.address).await?;
+        enroll(setup, member, invitation, command).await?;
     }
     let Some(context) = layout.context()? else {
         let message = "this machine has not joined a cluster; `kenger invite` on a member prints the command";
@@ -91,12 +95,7 @@ async fn join(command: &JoinCommand, setup: &Setup<'_>) -> Result<()> {
 }
 
 /// Redeems the invitation and stores the result. Everything that can fail is checked first, because it works only once.
-async fn enroll(
-    setup: &Setup<'_>,
-    member: &Endpoint,
-    invitation: &str,
-    address: Option<IpAddr>,
-) -> Result<()> {
+async fn enroll(setup: &Setup<'_>, member: &Endpoint, invitation: &str, command: &JoinCommand) -> Result<()> {
     let layout = setup.layout;
     let invitation = parse::token(invitation)?;
     let (Some(pin), _) = trust::split_token(invitation)? else {
@@ -130,11 +129,17 @@ async fn enroll(
         }
         Err(error) => return Err(error.into()),
     };
-    let address = match (address, network::address(layout)) {
+    let address = match (command.address, network::address(layout)) {
         (Some(address), _) => address,
         (None, CLOSED) => address_towards(member).await?,
         (None, address) => address,
     };
+    // `invite` has asked before it opened a member at a public address.
+    let member_address = parse::host_port(member.authority()).ok().and_then(|(host, _)| host.address());
+    let is_public_cluster = member_address.is_some_and(|address| !kenger_net::is_private(address));
+    if offer.roles.iter().any(|role| *role != MachineRole::Gateway) {
+        firewall::confirm_public(layout, address, command.yes || is_public_cluster)?;
+    }
     prepare(setup, &offer, address).await?;
 
     request.dry_run = false;

@@ -20,12 +20,13 @@ pub const UNIT_DIRECTORY: &str = "/etc/systemd/system";
 pub const PACKAGED_PROGRAM: &str = "/usr/bin/kenger";
 const PACKAGED_UNITS: [&str; 2] = ["/lib/systemd/system", "/usr/lib/systemd/system"];
 /// Path, content and mode of the package's other files.
-const DEFAULTS: [(&str, &str, u32); 3] = [
+const DEFAULTS: [(&str, &str, u32); 4] = [
     (
         "/etc/systemd/system/kenger-app-.service.d/00-kenger.conf",
         include_str!("defaults/kenger-app.conf"),
         0o644,
     ),
+    ("/etc/systemd/system/nftables.service.d/kenger.conf", include_str!("defaults/nftables.conf"), 0o644),
     ("/etc/needrestart/conf.d/kenger.conf", include_str!("defaults/needrestart.conf"), 0o644),
     (
         "/etc/needrestart/restart.d/kenger-gateway.service",
