@@ -110,17 +110,26 @@ def test_the_client_of_a_proxy_header_from_the_bridge_must_pass_too(cluster):
         ("private.test", TUNNEL, {"X-Real-IP": STRANGER}, None),
         ("private.test", TUNNEL, {"Forwarded": f'for="{STRANGER}:4711"'}, None),
         ("private.test", TUNNEL, {"X-Forwarded-For": f"{STRANGER}, {TUNNEL}"}, "127.2.0.1"),
+        ("private.test", TUNNEL, {"X-Forwarded-For": f"{STRANGER}, 127.1.0.8"}, None),
         ("office.test", BRIDGE, {"X-Forwarded-For": STRANGER}, None),
     ],
 )
-def test_a_proxy_that_lets_strangers_in_is_a_problem(cluster, site, proxy, headers, trusted):
+def test_a_stranger_behind_an_untrusted_proxy_is_rejected_and_a_problem(cluster, site, proxy, headers, trusted):
     with gateway_behind_bridge(cluster, *([f"--trusted-proxies={trusted}"] if trusted else [])) as gateway:
-        assert gateway.visit(site, trusted or proxy, headers) == 200
+        assert gateway.visit(site, trusted or proxy, headers) == 403
         gateway.await_report()
         problem = gateway.problem("proxy_untrusted") or ""
         assert f"add {proxy} to `trusted_proxies`" in problem
         assert "pass every allow list" in problem
         assert ("may have forged" in problem) == (proxy == BRIDGE)
+
+
+def test_local_clients_pass_also_through_an_untrusted_proxy(cluster):
+    with gateway_behind_bridge(cluster) as gateway:
+        for chain in [None, "127.1.2.3", "127.1.2.3, 127.1.0.8", "unknown"]:
+            assert gateway.visit("private.test", TUNNEL, chain and {"X-Forwarded-For": chain}) == 200
+        gateway.await_report()
+        assert not gateway.problem("proxy_untrusted")
 
 
 @pytest.mark.parametrize(

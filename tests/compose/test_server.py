@@ -51,6 +51,21 @@ def visit(host, address, *flags):
     return int(run(*inside(ROUTER), "sh", "-c", f"{command} || true").stdout)
 
 
+def test_the_public_token_works_only_without_the_file_for_servers(server):
+    def exit_code():
+        line = "ctl node list demo --token change-me >/dev/null 2>&1; echo $?"
+        return int(server.kenger(line))
+
+    assert exit_code() == 77
+
+    # A trial has come first, and its members still run.
+    server.sh("docker compose down --volumes; docker compose -f docker-compose.yml up -d")
+    eventually(exit_code, 0)
+    server.sh("docker compose up -d")
+    eventually(exit_code, 77)
+    eventually(lambda: "3 of 3 reachable" in status(server))
+
+
 def test_a_missing_certificate_is_a_problem_that_the_recipe_for_lego_solves(server, tmp_path):
     host = "wiki.home.example.com"
     up(server, "wiki", wiki=service("nginx", "wiki", {"kenger.route": host}))
@@ -113,7 +128,8 @@ def test_a_tunnel_container_is_a_problem_that_the_recipe_solves(server):
     server.kenger(f"ctl route set staff.test demo --allow-http --allow-from {PRIVATE},{OFFICE}")
 
     start("tunnel.yml", "nginx.yml", "untrusted.yml")
-    eventually(lambda: through_tunnel("staff.test", STRANGER), 200)
+    eventually(lambda: through_tunnel("staff.test", OFFICE), 200)
+    assert through_tunnel("staff.test", STRANGER) == 403
     eventually(lambda: through_tunnel("secure.test", STRANGER), 308)
     eventually(lambda: re.search(r"add 10\.254\.0\.\d+ to `trusted_proxies`", status(server)))
 

@@ -8,7 +8,8 @@ use crate::proxy::message::Origin;
 use crate::routing::HiddenClients;
 
 /// The client must be in one of the networks. Anybody may be behind a [bridge](crate::bridge), and may name any client, so each
-/// bridge on the way must also be listed by its exact address.
+/// bridge on the way must also be listed by its exact address. An untrusted proxy cannot vouch for a client, but its word is
+/// enough to reject one.
 pub(super) fn admits(networks: &[Network], origin: Origin, hidden: &HiddenClients) -> bool {
     let contains = |address: IpAddr| networks.iter().any(|network| network.contains(address));
     let names = |address: IpAddr| networks.contains(&address.into());
@@ -27,6 +28,7 @@ pub(super) fn admits(networks: &[Network], origin: Origin, hidden: &HiddenClient
         let is_intended = names(origin.address) && !origin.is_bridge && !origin.address.is_loopback();
         if !is_intended {
             hidden.untrusted_proxy.record(origin.address);
+            return false;
         }
     }
     is_admitted
@@ -74,12 +76,12 @@ mod tests {
     }
 
     #[test]
-    fn an_untrusted_proxy_is_noted_if_its_client_would_get_another_verdict() {
+    fn an_untrusted_proxy_is_rejected_and_noted_if_its_client_would_get_another_verdict() {
         for (list, proxy, named, is_admitted, is_noted) in [
-            (&[PRIVATE][..], TUNNEL, STRANGER, true, true),
+            (&[PRIVATE][..], TUNNEL, STRANGER, false, true),
             (&[OFFICE], TUNNEL, OFFICE, false, true),
-            (&[OFFICE, BRIDGE], BRIDGE, STRANGER, true, true),
-            (&["127.0.0.1"], "127.0.0.1", STRANGER, true, true),
+            (&[OFFICE, BRIDGE], BRIDGE, STRANGER, false, true),
+            (&["127.0.0.1"], "127.0.0.1", STRANGER, false, true),
             (&[PRIVATE, OFFICE], TUNNEL, OFFICE, true, false),
             (&[OFFICE], TUNNEL, STRANGER, false, false),
             (&[TUNNEL], TUNNEL, STRANGER, true, false),

@@ -2,6 +2,7 @@
 //!
 //! `trusted_proxies` selects the peers that may name a client, and `forwarded` the headers that reach the node.
 
+use std::iter;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use httparse::Header;
@@ -46,8 +47,8 @@ pub(crate) struct Origin {
     pub(crate) hearsay: Hearsay,
 }
 
-/// What a client with a private address says about its own client, although it is no trusted proxy. This only serves to tell
-/// the operator of a proxy that `trusted_proxies` lacks. Public addresses are ignored, or any stranger could raise that problem.
+/// What a client with a private address says about its own client, although it is no trusted proxy. An allow list
+/// rejects an outsider by it, and the operator learns of a proxy that `trusted_proxies` lacks. Public addresses are ignored, or any stranger could raise that problem.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Hearsay {
     pub(crate) client: Option<IpAddr>,
@@ -244,8 +245,8 @@ impl Forwarded {
         head.push(b"\r\n");
     }
 
-    /// Completes `X-Real-IP` behind a trusted proxy. Splits and affinity read this header. Returns the client, and the address
-    /// that this client has put before its own in `X-Forwarded-For`.
+    /// Completes `X-Real-IP` behind a trusted proxy. Splits and affinity read this header. Returns the client, and whom
+    /// this client names before itself in `X-Forwarded-For`.
     fn write_address<'a>(
         &self,
         head: &mut RequestHead,
@@ -269,7 +270,7 @@ impl Forwarded {
             }
         }
         head.push_address(X_REAL_IP, client);
-        (client, addresses.next())
+        (client, Hearsay::client_among(addresses))
     }
 
     /// Completes `X-Forwarded-Proto` behind a trusted proxy. Only headers that the node sees count, so both agree. Returns
@@ -288,11 +289,19 @@ impl Forwarded {
 
 impl Hearsay {
     fn of<'a>(received: &impl Lines<'a>) -> Self {
-        let header = [X_FORWARDED_FOR, X_REAL_IP].into_iter().find_map(|name| received.last_element(name));
+        let entries = received.values(X_FORWARDED_FOR).flat_map(elements).rev();
+        let others = received.last_element(X_REAL_IP).into_iter().chain(received.parameter(b"for="));
         Self {
-            client: header.or_else(|| received.parameter(b"for=")).and_then(parse_address),
+            client: Self::client_among(entries.take(HOPS_MAX).chain(others).filter_map(parse_address)),
             is_https: received.scheme().is_some_and(is_secure),
         }
+    }
+
+    /// Returns the nearest public address, or else the nearest one. Private ones may be further proxies, such as a tunnel in
+    /// front of nginx.
+    fn client_among(mut nearest_first: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
+        let nearest = nearest_first.next()?;
+        iter::once(nearest).chain(nearest_first).find(|address| !is_private(*address)).or(Some(nearest))
     }
 }
 
