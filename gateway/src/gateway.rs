@@ -152,6 +152,7 @@ impl Gateway {
             certificates: sources.certificates.clone(),
         });
         let mut tasks = spawn_tasks(&reporter, &sources, &dialer);
+        discovery::catch_up(&client, &router, &feed).await;
         if predecessor.is_some() {
             check_successor(&sources, &dialer).await.map_err(RunError::NotReplaced)?;
         } else if sockets.are_inherited

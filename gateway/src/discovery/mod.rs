@@ -5,6 +5,7 @@
 //! count. An error never changes a routing table.
 
 pub(crate) mod cache;
+mod catch_up;
 mod confirm;
 mod status;
 
@@ -22,6 +23,7 @@ use kenger_types::route::{Route, RouteKey};
 use kenger_types::{ClusterId, Extended, GatewayName, NamespaceName, ProcessId, Revision};
 use tokio::time::Instant;
 
+pub(crate) use self::catch_up::catch_up;
 pub(crate) use self::confirm::confirm_nodes;
 use crate::clock::wall_clock_now;
 use crate::routing::{FeedUpdate, Router, decode_policy};
@@ -68,7 +70,7 @@ fn restore(cached: Cached, file: &Path, router: &Router, status: &FeedStatus) {
     router.restore_ended(&ended_nodes, Instant::now().checked_sub(age).unwrap_or_else(Instant::now));
     status.set_cache_loaded(age);
     let file = file.display();
-    tracing::info!(%file, %revision, %cluster_id, age_ms, "routing by the cache until the registry responds");
+    tracing::info!(%file, %revision, %cluster_id, age_ms, "loaded the cache");
 }
 
 /// Follows the feed. Never returns, except with an error.
@@ -224,6 +226,10 @@ fn handle(
                 }
                 _ => "",
             };
+            if matches!(reason, DisconnectReason::Refused(_) | DisconnectReason::ForeignCluster { .. }) {
+                status.set_turned_away();
+            }
+
             let error = format!("{endpoint}: {reason}{advice}");
             let must_log = match reason {
                 DisconnectReason::ForeignCluster { .. } => status.set_foreign_cluster(error.clone()),

@@ -44,6 +44,8 @@ struct State {
     last_error: Option<String>,
     /// The error of the last connection to a member of another cluster. It says what the operator can do.
     foreign_cluster_error: Option<String>,
+    /// Since the last connection, a member has rejected the request for the feed, or was one of another cluster.
+    was_turned_away: bool,
     /// The errors since the last connection.
     logged_errors: BTreeSet<String>,
     /// The time at which the registry last took a report.
@@ -82,6 +84,7 @@ impl FeedStatus {
         let mut state = self.lock();
         (state.member, state.is_leader, state.last_error) = (Some(member), is_leader, None);
         state.foreign_cluster_error = None;
+        state.was_turned_away = false;
         state.logged_errors.clear();
     }
 
@@ -111,6 +114,15 @@ impl FeedStatus {
         self.foreign_clusters.increment();
         self.lock().foreign_cluster_error = Some(error.clone());
         self.set_disconnected(error)
+    }
+
+    pub(crate) fn set_turned_away(&self) {
+        self.lock().was_turned_away = true;
+    }
+
+    /// Returns whether waiting for the feed is likely to be in vain.
+    pub(crate) fn was_turned_away(&self) -> bool {
+        self.lock().was_turned_away
     }
 
     /// Records that the registry has taken a report.

@@ -217,12 +217,16 @@ impl Router {
         scope: &CacheScope,
         is_same_release: bool,
     ) -> Result<(), ApplyError> {
+        // The feed marks a route without its secrets in this way, and the token may be another one now.
+        let lacks_secrets =
+            snapshot.extension.resources.iter().any(|resource| resource.mod_revision == Revision(0));
         self.apply([FeedUpdate::Snapshot(snapshot)])?;
 
         let mut state = self.lock();
         let State { view, namespaces, is_partial, lacks_namespaces, .. } = &mut *state;
         *lacks_namespaces = !scope.has_all_namespaces;
         *is_partial = !is_same_release
+            || lacks_secrets
             || scope.has_routes != self.routes.is_some()
             || scope.has_all_namespaces != self.follows_all_namespaces;
         if scope.has_routes {
@@ -383,6 +387,12 @@ impl Router {
     /// Returns the resources at that position.
     pub(crate) fn resources(&self) -> Vec<Resource> {
         self.lock().view.resources()
+    }
+
+    /// Returns true if the published routes are those of this revision or a later one.
+    pub(crate) fn has_reached(&self, revision: Revision) -> bool {
+        let mut state = self.lock();
+        state.view.revision() >= revision && state.are_routes_settled()
     }
 
     /// Returns true if all requests are routed by the current routes and tables.

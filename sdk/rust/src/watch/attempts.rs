@@ -48,6 +48,8 @@ pub(super) struct Attempts {
     unreachable: Option<Endpoint>,
     /// This round accepts the feed of any member by now.
     any_member: bool,
+    /// Until the first stream opens, a round ends with the stale feeds of the members that know no leader.
+    pub(super) accepts_leaderless: bool,
 }
 
 impl Attempts {
@@ -62,6 +64,7 @@ impl Attempts {
             redirects: 0,
             unreachable: None,
             any_member: false,
+            accepts_leaderless: false,
         };
         attempts.begin_round();
         attempts
@@ -172,8 +175,16 @@ impl Attempts {
         }
     }
 
+    /// Handles a member that responds, but can neither send the leader's feed nor name the leader.
+    pub(super) fn unavailable(&mut self, attempt: &Attempt) {
+        if self.accepts_leaderless && attempt.from_leader {
+            self.queue.push_back(Attempt { from_leader: false, ..attempt.clone() });
+        }
+    }
+
     /// Handles a successful attempt: later rounds start with its endpoint.
     pub(super) fn connected(&mut self, attempt: &Attempt) {
+        self.accepts_leaderless = false;
         if let Some(index) = self.endpoints.iter().position(|endpoint| *endpoint == attempt.endpoint) {
             self.preferred = index;
         }

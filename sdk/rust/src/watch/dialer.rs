@@ -88,6 +88,10 @@ impl<T> Dialer<T> {
                     self.attempts.unreachable(&attempt);
                     DisconnectReason::Connection(reason)
                 }
+                Err(OpenError::Other(reason @ DisconnectReason::Unavailable(_))) => {
+                    self.attempts.unavailable(&attempt);
+                    reason
+                }
                 Err(OpenError::Other(reason)) => reason,
             };
             return Err(Disconnected { endpoint: attempt.endpoint, reason });

@@ -76,12 +76,14 @@ impl Client {
             )));
         }
         let is_filtered = options.config || !namespaces.is_empty();
+
+        // A member without a leader may know more than the caller has saved. The cursor rejects one that knows less.
+        let mut attempts = Attempts::new(self.order(), options.from_leader);
+        attempts.accepts_leaderless = options.stale && options.last_revision.is_some();
+
         Ok(Watch {
             cursor: Cursor::new(options.expected_cluster, options.last_revision, is_filtered),
-            dialer: Dialer::new(
-                Attempts::new(self.order(), options.from_leader),
-                Backoff::new(BACKOFF_MIN, BACKOFF_MAX, options.seed),
-            ),
+            dialer: Dialer::new(attempts, Backoff::new(BACKOFF_MIN, BACKOFF_MAX, options.seed)),
             request: stream::Request { options, kinds: Vec::new() },
             resources: KnownResources::default(),
             access: KnownAccess::default(),
