@@ -49,7 +49,7 @@ pub use env::Env;
 pub use error::{
     CertificateError, FatalError, MembershipError, ProposeError, ReadError, StartError, TrustError,
 };
-pub use feed::{FeedEnd, FeedEvent, FeedFilter, FeedItem, FeedStats, Subscription};
+pub use feed::{FeedEnd, FeedEvent, FeedFilter, FeedItem, FeedStats, RouteSecrets, Subscription};
 pub use gateways::{Condition, Draining, Reader};
 pub use kenger_types::rollout::AUTO_ROLLOUT_AUTHOR;
 pub use leader::Leadership;

@@ -203,11 +203,20 @@ def test_another_project_gets_a_namespace_only_for_the_same_routes(machine, engi
     assert "staging.test" not in machine.routes()
 
 
+def test_a_label_opens_no_gap_below_a_restricted_wildcard(machine, engine):
+    machine.ctl("route", "set", "*.staging.test", "staging", "--allow-from", "192.0.2.0/24")
+    machine.ctl("route", "set", "a.staging.test/docs", "docs", "--allow-from", "192.0.2.0/24")
+    rival = engine.run("rival", ns="api", route="a.staging.test/api")
+    eventually(lambda: machine.problems().get("container_route_rejected", {}).get("name"), rival)
+    assert "without an allow list" in str(machine.problems())
+    assert "a.staging.test/api" not in machine.routes()
+
+
 def test_an_operators_route_stays_as_it_is_and_a_deleted_one_stays_away(machine, engine):
     shop = engine.run("shop", route="shop.test")
     engine.run("api", ns="api", route="shop.test/api")
     eventually(lambda: set(machine.routes()), {"shop.test", "shop.test/api"})
-    machine.ctl("route", "set", "shop.test", "shop", "--allow-from", "192.0.2.0/24")
+    machine.ctl("route", "set", "shop.test", "shop", "--allow-from", "192.0.2.0/24", "--yes")
     routes = machine.routes()
 
     for namespace, route in [("other", "shop.test"), ("other", "shop.test/x"), ("shop", "open.test")]:

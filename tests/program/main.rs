@@ -4,6 +4,7 @@
 
 mod auto_rollout;
 mod certificates;
+mod closed_routes;
 mod data_directories;
 mod dev;
 mod expiry_log;

@@ -8,6 +8,7 @@ use kenger_cluster::connections::ConnectionLimit;
 use kenger_cluster::read_pool::LOOKUP_MAX_ITEMS;
 use kenger_cluster::{FeedFilter, Member};
 use kenger_types::{ClusterId, ErrorCode, Network};
+use tokio::sync::Mutex;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio_util::sync::CancellationToken;
 
@@ -85,6 +86,8 @@ pub struct Shared {
     pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) latest_figures: LatestFigures,
     pub(crate) renderings: Renderings,
+    /// Held from the check of a change of routes until it is applied, so that two changes cannot open a path together.
+    pub(crate) route_turn: Mutex<()>,
     /// Before, the state may be empty or far behind. Only tracked for adapters.
     has_been_ready: AtomicBool,
 }
@@ -111,6 +114,7 @@ impl Api {
             authenticator,
             latest_figures,
             renderings: Renderings::default(),
+            route_turn: Mutex::default(),
             has_been_ready: AtomicBool::new(false),
         }))
     }

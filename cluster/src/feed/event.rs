@@ -71,7 +71,7 @@ impl FeedEvent {
         self.config.is_some() == filter.is_config()
             && self.changes.iter().all(|change| filter.wants(change.namespace()))
             && self.resources.iter().all(|effect| filter.wants_resource(effect.record()))
-            && !self.resources.iter().any(|effect| filter.hides_spec(effect.record()))
+            && self.resources.iter().all(|effect| filter.shows_whole(effect.record()))
     }
 
     /// Returns whether the subscriber needs the event. Subscribers to all namespaces check that no revision is missing,

@@ -4,19 +4,57 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kenger_state::{NamespaceRecord, ResourceRecord, State};
-use kenger_types::resource::{KindName, Resource, Spec};
+use kenger_types::resource::{Kind, KindName, Resource, Spec};
+use kenger_types::route::{self, Route};
 use kenger_types::token::{KeyPrefix, ReadablePrefixes};
-use kenger_types::{ConfigKey, FeedDigest, NamespaceName};
+use kenger_types::{ConfigKey, FeedDigest, NamespaceName, Revision};
 
 /// A set of namespaces, or the configuration. The empty set selects all namespaces.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct FeedFilter {
     namespaces: BTreeSet<NamespaceName>,
     kinds: BTreeSet<KindName>,
+    secrets: RouteSecrets,
     is_config: bool,
     /// `None` selects the whole configuration.
     key_prefixes: Option<BTreeSet<KeyPrefix>>,
     needs_folded_splits: bool,
+}
+
+/// The routes whose password hashes and request headers a reader gets.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub enum RouteSecrets {
+    #[default]
+    None,
+    /// Those to these namespaces.
+    Of(BTreeSet<NamespaceName>),
+    All,
+}
+
+impl RouteSecrets {
+    /// `target` is the namespace of the route; a redirect has none.
+    pub fn includes(&self, target: Option<&NamespaceName>) -> bool {
+        match self {
+            Self::None => false,
+            Self::Of(namespaces) => target.is_some_and(|target| namespaces.contains(target)),
+            Self::All => true,
+        }
+    }
+
+    /// Returns a resource as the reader sees it.
+    pub fn view(&self, record: &ResourceRecord) -> Resource {
+        let mut view = record.view();
+        if self.excludes(record)
+            && let Some(spec) = route::without_secrets(&record.spec)
+        {
+            view.spec = spec;
+        }
+        view
+    }
+
+    fn excludes(&self, record: &ResourceRecord) -> bool {
+        record.key.kind.as_str() == Route::NAME && !self.includes(record.reference())
+    }
 }
 
 impl FeedFilter {
@@ -49,6 +87,13 @@ impl FeedFilter {
     #[must_use]
     pub fn with_kinds(self, kinds: impl IntoIterator<Item = KindName>) -> Self {
         Self { kinds: kinds.into_iter().collect(), ..self }
+    }
+
+    /// Also selects these secrets of the routes. Call it after [`FeedFilter::with_kinds`].
+    #[must_use]
+    pub fn with_secrets(self, secrets: RouteSecrets) -> Self {
+        // Subscribers share their snapshots only if their filters are equal.
+        if self.kinds.is_empty() { self } else { Self { secrets, ..self } }
     }
 
     pub fn needs_folded_splits(&self) -> bool {
@@ -100,17 +145,40 @@ impl FeedFilter {
         record.reference().is_some_and(|ns| !self.wants(ns))
     }
 
-    /// Returns a wanted resource as the subscriber sees it.
+    /// Returns whether the subscriber gets all of a wanted resource.
+    pub(super) fn shows_whole(&self, record: &ResourceRecord) -> bool {
+        !self.hides_spec(record) && self.closed_spec(record).is_none()
+    }
+
+    /// Returns a wanted resource as a list has it.
     ///
     /// A route to another namespace keeps only its name. If it were omitted, a gateway would send its requests to a less
     /// specific route, and so to the wrong service.
     pub fn view(&self, record: &ResourceRecord) -> Resource {
-        let mut view = record.view();
+        let mut view = self.secrets.view(record);
         if self.hides_spec(record) {
             view.ns = None;
             view.spec = Spec::default();
         }
         view
+    }
+
+    /// Returns a wanted resource as the feed has it.
+    ///
+    /// Gateways serve requests by it, so a route without its secrets is closed. Its revision is 0: the digest then differs when
+    /// a subscriber resumes with other rights, and the subscriber fetches a snapshot.
+    pub fn feed_view(&self, record: &ResourceRecord) -> Resource {
+        let Some(spec) = self.closed_spec(record) else { return self.view(record) };
+        let mut view = record.view();
+        view.spec = spec;
+        view.mod_revision = Revision(0);
+        view
+    }
+
+    /// Returns `None` unless the subscriber gets the route, but not its secrets.
+    fn closed_spec(&self, record: &ResourceRecord) -> Option<Spec> {
+        let lacks_secrets = self.secrets.excludes(record) && !self.hides_spec(record);
+        lacks_secrets.then(|| route::closed_without_secrets(&record.spec))?
     }
 
     /// Returns the selected resources, ordered by kind and name.
@@ -121,8 +189,10 @@ impl FeedFilter {
 
     /// Returns the digest of the selected resources; `None` if no kind is selected.
     pub fn resource_digest(&self, state: &State) -> Option<FeedDigest> {
-        let parts =
-            self.resources(state).map(|record| FeedDigest::of_resource(&record.key, record.mod_revision));
+        let parts = self.resources(state).map(|record| {
+            let revision = self.closed_spec(record).map_or(record.mod_revision, |_| Revision(0));
+            FeedDigest::of_resource(&record.key, revision)
+        });
         (!self.kinds.is_empty()).then(|| parts.sum())
     }
 }

@@ -17,7 +17,7 @@ mod subscription;
 mod tests;
 
 pub use event::FeedEvent;
-pub use filter::FeedFilter;
+pub use filter::{FeedFilter, RouteSecrets};
 pub(crate) use hub::Hub;
 pub use shared::{FeedStats, RING_MAX_BYTES};
 pub use snapshot::SnapshotItem;

@@ -210,7 +210,9 @@ impl Sources {
         let routes = self.router.routes().and_then(|current| current.routes.load_full());
         let specs =
             routes.iter().flat_map(|it| it.resolver.table().iter()).map(|(_, (_, route))| &route.spec);
-        &namespaces_in_maintenance(specs) - &self.router.fixed_namespaces()
+        // A route without its secrets is closed, but not on purpose.
+        &namespaces_in_maintenance(specs.filter(|route| !route.is_withheld()))
+            - &self.router.fixed_namespaces()
     }
 
     /// At most nine versions of a namespace have metrics of their own.

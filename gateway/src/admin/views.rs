@@ -83,7 +83,9 @@ pub(super) fn routes(admin: &Admin, namespace: Option<&NamespaceName>) -> Value 
                 secrets.values_mut().for_each(|value| *value = "(hidden)".into());
             }
         }
-        if spec.namespace.is_some() {
+        if spec.namespace.is_some() && spec.is_withheld() {
+            view["error"] = "the gateway's token does not get its password hashes or request headers".into();
+        } else if spec.namespace.is_some() {
             view["routable_nodes"] = routes.nodes(spec).load().endpoints().count().into();
         } else if spec.redirect.is_none() {
             view["error"] =

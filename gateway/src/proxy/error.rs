@@ -52,11 +52,13 @@ pub(crate) enum ProxyError {
     Forbidden,
     PasswordRequired,
     Maintenance,
+    /// The gateway's token does not get the password hashes or request headers of the route.
+    SecretsWithheld,
 }
 
 impl ProxyError {
     /// All errors, by [`ProxyError::index`].
-    pub(crate) const ALL: [Self; 30] = [
+    pub(crate) const ALL: [Self; 31] = [
         ProxyError::BadRequest(""),
         ProxyError::MethodNotAllowed,
         ProxyError::ClientBodyTimeout,
@@ -87,6 +89,7 @@ impl ProxyError {
         ProxyError::Forbidden,
         ProxyError::PasswordRequired,
         ProxyError::Maintenance,
+        ProxyError::SecretsWithheld,
     ];
 
     /// Returns the index of the error's counter, a constant text by which programs can identify the error, and its status.
@@ -134,6 +137,7 @@ impl ProxyError {
             ProxyError::Forbidden => (27, "address_not_allowed", StatusCode::FORBIDDEN),
             ProxyError::PasswordRequired => (28, "password_required", StatusCode::UNAUTHORIZED),
             ProxyError::Maintenance => (29, "maintenance", StatusCode::SERVICE_UNAVAILABLE),
+            ProxyError::SecretsWithheld => (30, "secrets_withheld", StatusCode::SERVICE_UNAVAILABLE),
         }
     }
 
@@ -167,6 +171,7 @@ impl ProxyError {
             ProxyError::Forbidden => "this route does not allow the client's address",
             ProxyError::PasswordRequired => "this route requires a user name and password",
             ProxyError::Maintenance => "this route is in maintenance; retry later",
+            ProxyError::SecretsWithheld => "this gateway may not serve the route; its log says why",
             ProxyError::NoCertificate => {
                 "this route requires HTTPS, and the host has no certificate yet; retry later"
             }

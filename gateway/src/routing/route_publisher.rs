@@ -129,6 +129,14 @@ impl RoutePublisher {
 
 fn decode(resource: &Resource) -> NamedRoute {
     let decoded = resource.spec.decode_known::<Route>();
+    if decoded.as_ref().is_ok_and(|route| route.namespace.is_some() && route.is_withheld()) {
+        tracing::warn!(
+            route = %resource.name,
+            "the route responds with 503, because this token does not get its password hashes or request headers; \
+             restart the gateway with a token from `kengerctl token create NAME --role gateway`"
+        );
+    }
+
     let users = decoded.iter().flat_map(|route| &route.passwords).flat_map(BTreeMap::keys);
     NamedRoute {
         name: resource.name.as_str().into(),

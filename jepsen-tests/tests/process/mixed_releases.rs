@@ -95,6 +95,42 @@ async fn an_old_gateway_does_not_serve_a_restricted_route() {
 }
 
 #[tokio::test]
+async fn an_old_gateway_with_a_read_token_does_not_serve_a_route_with_secrets() {
+    let Some(old) = old_kenger() else { return skip("secrets with an earlier release", NO_OLD_BIN) };
+    if release_of(&old) == (0, 3) {
+        // It has no routes.
+        return;
+    }
+
+    let cluster = Cluster::start(Settings { members: 1, ..Settings::default() }).await;
+    let users = cluster.directory().join("users");
+    std::fs::write(&users, format!("ann:$apr1$salt${}", "a".repeat(22))).unwrap();
+    let password = format!("*/admin web --password-file={}", users.display());
+    for route in ["* web", &password, "*/api web --request-header X-Key:secret"] {
+        assert!(cluster.ctl_command(&format!("route set {route}")).status().unwrap().success());
+    }
+    let token = cluster.ctl_command("token create monitor --role read").output().unwrap().stdout;
+
+    let ip = free_ip();
+    let mut command = command_of(&old);
+    command.args(["gateway", "--cache-file=off", "--registry", &cluster.api(1).url]);
+    command.args([format!("--http={ip}:8080"), format!("--admin={ip}:8081")]);
+    command.env("KENGER_GATEWAY_TOKEN", String::from_utf8(token).unwrap().trim());
+    let _gateway = Process::start("gateway", &mut command, &cluster.directory().join("gateway.log"), None);
+
+    let http = http_client().build().unwrap();
+    for (path, error) in
+        [("/", "no_nodes"), ("/admin", "maintenance"), ("/Admin", "maintenance"), ("/api", "maintenance")]
+    {
+        eventually(path, TIMEOUT, async || {
+            let response = http.get(format!("http://{ip}:8080{path}")).send().await;
+            response.is_ok_and(|response| response.headers()["x-kenger-gateway-error"] == error)
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
 async fn new_options_of_routes_wait_for_the_last_member() {
     let Some(old) = old_kenger() else { return skip("routes with earlier members", NO_OLD_BIN) };
     let release = release_of(&old);

@@ -219,11 +219,11 @@ async fn restrictions_survive_an_export_that_has_no_password() {
         with_input(cluster.command(&format!("route set shop.test web {flags}")), input).await
     };
 
-    let flags = "--password-file - --allow-from 192.0.2.7/24,::1 --allow-from 127.0.0.1 --maintenance";
+    let flags = "--password-file - --allow-from 192.0.2.7/24,::1 --allow-from 127.0.0.1 --maintenance --yes";
     let done = set(flags, "\u{feff}# staff\rann: sesame\r\n\r\n").await;
     assert!(done.err.contains("shop.test/media stays open"), "{}", done.err);
     for (key, is_below) in [("shop.test/static", true), ("www.test/static", false)] {
-        let (_, _, remarks) = cluster.ctl(&format!("route set {key} files")).await;
+        let (_, _, remarks) = cluster.ctl(&format!("route set {key} files --yes")).await;
         assert_eq!(remarks.contains("stays open"), is_below, "{remarks}");
     }
     set("--error-page - --maintenance-allow-from ::1", "<p>\"Sorry\"\n").await;
@@ -250,7 +250,7 @@ async fn restrictions_survive_an_export_that_has_no_password() {
         .json("route set shop.test --password-file off --allow-from off --maintenance=off --error-page off")
         .await;
     assert_eq!(spec(&cluster).await, json!({"namespace": "web"}));
-    apply(&cluster, "", &exported).await;
+    apply(&cluster, "--yes", &exported).await;
     assert_eq!(spec(&cluster).await, stored);
 }
 
@@ -283,7 +283,7 @@ async fn the_hashes_of_an_htpasswd_file_are_stored_or_named_as_unsupported() {
 }
 
 #[tokio::test]
-async fn a_more_specific_host_that_escapes_a_restriction_is_named() {
+async fn a_more_specific_host_that_escapes_a_maintenance_is_named() {
     let cluster = Cluster::start(1).await;
     for (arguments, open) in [
         ("old.staging.test web", None),
@@ -306,7 +306,7 @@ async fn a_more_specific_host_that_escapes_a_restriction_is_named() {
     }
 
     let (_, _, remarks) = cluster.ctl("route set f.staging.test web --allow-from ::1").await;
-    assert!(remarks.contains("f.staging.test lacks --maintenance;"), "{remarks}");
+    assert!(remarks.contains("f.staging.test stays open during the maintenance;"), "{remarks}");
 
     let ran = apply(&cluster, "--dry-run", "[route.'e.staging.test']\nnamespace = 'web'").await;
     assert!(ran.err.contains("e.staging.test stays open"), "{}", ran.err);

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use kenger_cluster::FeedFilter;
 use kenger_cluster::state::Actor;
+use kenger_cluster::{FeedFilter, RouteSecrets};
 use kenger_types::config::API_TOKENS;
 use kenger_types::token::{KeyPrefix, Rights, Role, TokenSource};
 use kenger_types::{ConfigKey, ErrorCode, NamespaceName};
@@ -173,8 +173,17 @@ impl Caller {
     }
 }
 
-/// Private keys.
+/// Private keys and other secrets.
 impl Caller {
+    /// Only admins and gateways need them. A grant to read another namespace does not extend the role to it.
+    pub(crate) fn route_secrets(&self) -> RouteSecrets {
+        match self.rights() {
+            Some(rights) if !rights.role.includes(Role::Gateway) => RouteSecrets::None,
+            Some(rights) if self.is_scoped() => RouteSecrets::Of(rights.namespaces.clone()),
+            _ => RouteSecrets::All,
+        }
+    }
+
     /// An admin of the cluster needs no grant, because it could create a token with one. A browser never gets keys.
     pub(crate) fn check_keys(&self) -> Result<(), HttpError> {
         self.require(self.session.is_none(), "may not fetch private keys through the dashboard")?;

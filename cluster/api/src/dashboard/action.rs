@@ -1,16 +1,17 @@
 //! Finds the object of an action, and checks that the viewer may see it.
 
-use kenger_cluster::state::State as Registry;
+use kenger_cluster::state::{Command, State as Registry};
 use kenger_page::{Fields, Figures, Preview, Viewer};
+use kenger_types::api::ResourceBatch;
 use kenger_types::policy::Policy;
 use kenger_types::resource::{Kind, ResourceKey};
-use kenger_types::route::Route;
+use kenger_types::route::{Restrictions, Route};
 use kenger_types::{ConfigKey, ErrorCode, NamespaceName, Node, Revision};
 
 use super::service::{find, service};
 use crate::access::Caller;
 use crate::error::HttpError;
-use crate::operations::audit;
+use crate::operations::{audit, openings, resource};
 
 pub(super) fn preview(
     state: &Registry,
@@ -22,6 +23,11 @@ pub(super) fn preview(
     let field = |name: &str| fields.get(name).map_or("", String::as_str);
     let name = fields.get("name").map_or(field("new-name").trim(), String::as_str);
     let has_namespace = |name: &NamespaceName| state.namespace(name).is_some();
+    let loss_of = |command: &Command| openings::unconfirmed(state, command, Restrictions::default());
+    let batch_loss = |batch: &ResourceBatch| {
+        let writes = resource::checked_writes(caller, batch).ok()?;
+        loss_of(&Command::WriteResources { writes, create_namespaces: batch.create_namespaces })
+    };
 
     let preview = match field("do") {
         "config" | "delete-config" => {
@@ -34,20 +40,22 @@ pub(super) fn preview(
             caller.check_unscoped()?;
             let key = ResourceKey::of::<Route>(name)
                 .and_then(|key| Ok(ResourceKey { name: Route::canonical_name(&key.name)?, ..key }));
-            let current = key.ok().and_then(|key| state.resource_record(&key)).map(|it| it.view());
-            kenger_page::resource_action(viewer, current.as_ref(), &has_namespace, fields)
+            let record = key.ok().and_then(|key| state.resource_record(&key));
+            let current = record.map(|record| caller.route_secrets().view(record));
+            kenger_page::resource_action(viewer, current.as_ref(), &has_namespace, &batch_loss, fields)
         }
         "policy" => {
             caller.check(&namespace_name(name)?)?;
             let current = state.resource::<Policy>(name).map(|policy| policy.record.view());
-            kenger_page::resource_action(viewer, current.as_ref(), &has_namespace, fields)
+            kenger_page::resource_action(viewer, current.as_ref(), &has_namespace, &batch_loss, fields)
         }
         "undo" => {
             let revision =
                 field("revision").parse().map_err(|error| HttpError::invalid("revision", error))?;
-            let entry = audit::find(state, caller, Revision(revision));
+            let entry = audit::find(state, caller, Revision(revision)).filter(|entry| entry.undoable);
             entry.and_then(|entry| {
-                kenger_page::undo_action(&Viewer { may_edit: true, ..*viewer }, &entry, fields)
+                let loss = loss_of(&Command::Undo { revision: Revision(revision) });
+                kenger_page::undo_action(&Viewer { may_edit: true, ..*viewer }, &entry, loss, fields)
             })
         }
         _ => {

@@ -209,7 +209,8 @@ impl Page<'_> {
         });
 
         let routes = state.resource_records(Route::NAME).filter(|route| route.ns.as_ref() == Some(name));
-        let routes: Vec<_> = routes.map(|route| route.view()).collect();
+        let secrets = self.caller.route_secrets();
+        let routes: Vec<_> = routes.map(|route| secrets.view(route)).collect();
         let policy = state.resource::<Policy>(name.as_str()).map(|policy| policy.record.view());
         let service = service_with_events(state, record, viewer.now);
         Ok(view::namespace(viewer, self.figures, &service, &nodes, &routes, policy.as_ref()))
@@ -241,7 +242,8 @@ impl Page<'_> {
             let target = route.ns.as_ref().map_or("", NamespaceName::as_str);
             !filter.hides_spec(route) && (self.view.finds(route.key.name.as_str()) || self.view.finds(target))
         });
-        Ok(view::routes(self.viewer, self.figures, &self.view.list(found, |route| route.view())))
+        let secrets = self.caller.route_secrets();
+        Ok(view::routes(self.viewer, self.figures, &self.view.list(found, |route| secrets.view(route))))
     }
 
     fn config(&self) -> Vec<Part> {

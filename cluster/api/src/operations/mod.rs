@@ -17,6 +17,7 @@ pub(crate) mod inventory;
 pub(crate) mod invitation;
 pub(crate) mod namespace;
 pub(crate) mod node;
+pub(crate) mod openings;
 mod output;
 mod parameter;
 pub(crate) mod resource;

@@ -15,7 +15,7 @@ use kenger_types::{ErrorCode, Invalid, Revision};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{At, Authorized, Consistency, List, Namespaces, Result, propose, read, role, split};
+use super::{At, Authorized, Consistency, List, Namespaces, Result, openings, propose, read, role, split};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
@@ -48,7 +48,8 @@ pub(crate) async fn list(
         None => PUBLIC_KINDS.iter().filter_map(|kind| kind.name.parse().ok()).collect(),
     };
     let lists_hidden = query.ns.is_none();
-    let filter = caller.filter(query.ns.map(Into::into))?.with_kinds(kinds);
+    let filter =
+        caller.filter(query.ns.map(Into::into))?.with_kinds(kinds).with_secrets(caller.route_secrets());
 
     Ok(read(api, query.consistency).await?.map(|state| {
         let named =
@@ -64,23 +65,17 @@ pub(crate) async fn batch(
     caller: &Authorized<role::Admin>,
     request: ResourceBatch,
 ) -> Result<At<ResourceBatchResult>> {
-    check_size(request.put.len() + request.delete.len(), RESOURCE_BATCH_MAX_WRITES, "writes")?;
-
-    let mut writes = Vec::new();
-    for (index, ResourcePut { kind, name, spec, if_revision, .. }) in request.put.into_iter().enumerate() {
-        let key = ResourceKey { kind, name };
-        writes.push(checked_write(caller, &format!("put[{index}]"), &key, Some(&spec), if_revision)?);
-    }
-    for (index, ResourceDelete { kind, name, if_revision, .. }) in request.delete.into_iter().enumerate() {
-        let key = ResourceKey { kind, name };
-        writes.push(checked_write(caller, &format!("delete[{index}]"), &key, None, if_revision)?);
-    }
-    check_size(writes.iter().map(size).sum(), RESOURCE_BATCH_MAX_BYTES, "bytes")?;
+    let writes = checked_writes(caller, &request)?;
     check_members(api, &writes).await?;
 
+    let has_routes = writes.iter().any(|write| write.key.kind.as_str() == Route::NAME);
     let command = Command::WriteResources { writes, create_namespaces: request.create_namespaces };
+    let turn =
+        if has_routes { Some(openings::check(api, &command, request.allow_open).await?) } else { None };
     let Committed { revision, output } =
         if request.dry_run { dry_run(api, command).await? } else { propose(api, caller, command).await? };
+    drop(turn);
+
     let Output::Resources(records) = output else { return Err(HttpError::unexpected(&output)) };
     if !request.dry_run {
         let automatic = records.iter().filter(|record| is_auto_rollout_policy(record));
@@ -89,6 +84,23 @@ pub(crate) async fn batch(
 
     let resources = records.iter().map(|record| record.view()).collect();
     Ok(At::new(revision, ResourceBatchResult::new(revision, resources)))
+}
+
+/// Validates and authorizes the entries of a batch.
+pub(crate) fn checked_writes(caller: &Caller, batch: &ResourceBatch) -> Result<Vec<ResourceWrite>> {
+    check_size(batch.put.len() + batch.delete.len(), RESOURCE_BATCH_MAX_WRITES, "writes")?;
+
+    let mut writes = Vec::new();
+    for (index, ResourcePut { kind, name, spec, if_revision, .. }) in batch.put.iter().enumerate() {
+        let key = ResourceKey { kind: kind.clone(), name: name.clone() };
+        writes.push(checked_write(caller, &format!("put[{index}]"), &key, Some(spec), *if_revision)?);
+    }
+    for (index, ResourceDelete { kind, name, if_revision, .. }) in batch.delete.iter().enumerate() {
+        let key = ResourceKey { kind: kind.clone(), name: name.clone() };
+        writes.push(checked_write(caller, &format!("delete[{index}]"), &key, None, *if_revision)?);
+    }
+    check_size(writes.iter().map(size).sum(), RESOURCE_BATCH_MAX_BYTES, "bytes")?;
+    Ok(writes)
 }
 
 /// A member of an earlier release would take a resource with later fields for a missing one.

@@ -38,7 +38,7 @@ fn changes(event: &FeedEvent, filter: &FeedFilter) -> Bytes {
     }
     for effect in event.resources.iter().filter(|effect| filter.wants_resource(effect.record())) {
         match effect {
-            ResourceEffect::Put { after, .. } => wanted.resources.push(filter.view(after)),
+            ResourceEffect::Put { after, .. } => wanted.resources.push(filter.feed_view(after)),
             ResourceEffect::Deleted(before) => wanted.deleted_resources.push(before.key.clone()),
         }
     }
@@ -89,7 +89,7 @@ pub(crate) fn snapshot(cluster_id: ClusterId, state: &Registry, filter: &FeedFil
     list(namespaces().flat_map(|namespace| nodes(state, namespace, filter)), &mut out);
 
     let mut wanted: FeedExtension = namespaces().map(|it| (it.name.clone(), it.extension())).collect();
-    wanted.resources = filter.resources(state).map(|record| filter.view(record)).collect();
+    wanted.resources = filter.resources(state).map(|record| filter.feed_view(record)).collect();
     let listed = namespaces().flat_map(|namespace| state.nodes_of(namespace.id));
     wanted.static_nodes = listed.filter(|node| node.is_static).map(|node| node.id).collect();
     extension(&wanted, &mut out);

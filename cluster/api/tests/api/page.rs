@@ -26,7 +26,7 @@ async fn register(server: &Server, ns: &str, port: u16, version: &str) {
 }
 
 /// Returns the value of an attribute, as a browser reads it.
-fn attribute(html: &str, name: &str) -> String {
+pub(crate) fn attribute(html: &str, name: &str) -> String {
     let (_, rest) = html.split_once(&format!(" {name}=\"")).unwrap_or_else(|| panic!("no {name} in {html}"));
     let value = rest.split('"').next().unwrap();
     value.replace("&quot;", "\"").replace("&lt;", "<").replace("&gt;", ">").replace("&amp;", "&")

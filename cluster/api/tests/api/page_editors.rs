@@ -1,11 +1,12 @@
 //! The dashboard's editors for the configuration, routes and policies, and its undo.
 
+use kenger_api::token::Role;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::page::confirm;
+use crate::page::{attribute, confirm};
 use crate::sessions::log_in;
-use crate::support::{ADMIN, Options, Server, answer, upgraded};
+use crate::support::{ADMIN, Options, Server, answer, token, upgraded};
 
 struct Browser {
     server: Server,
@@ -115,4 +116,53 @@ async fn routes_and_policies_are_validated_before_they_are_saved() {
         .change(json!({"do": "delete-route", "name": "shop.test/api"}), &["route delete shop.test/api"])
         .await;
     assert_eq!(browser.resource("route").await, Value::Null);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_that_opens_a_path_needs_a_tick() {
+    let browser = Browser::start().await;
+    let route =
+        |name: &str, text: &str| json!({"do": "route", "new-name": name, "target": "web", "text": text});
+    browser.change(route("a.test", ""), &[]).await;
+    let is_disabled = |dialog: &str| dialog.contains(r#"type="submit" disabled"#);
+
+    for action in ["add", "delete", "undo"] {
+        browser.change(route(&format!("a.test/{action}"), "allow_from = ['::1']"), &[]).await;
+        let listed = browser.server.get(&format!("/api/resource/list?name=a.test/{action}")).await;
+        let mut fields = match action {
+            "add" => route("a.test/add/open", ""),
+            "delete" => json!({"do": "delete-route", "name": "a.test/delete"}),
+            _ => json!({"do": "undo", "revision": listed.data()[0]["mod_revision"].to_string()}),
+        };
+
+        fields["allow-open"] = "the tick of another text".into();
+        let dialog = browser.preview(fields.clone()).await;
+        assert!(is_disabled(&dialog) && dialog.contains("would be served without an allow list"), "{dialog}");
+        assert_eq!(confirm(&browser.server, &browser.cookie, &dialog).await.status, 409);
+
+        let checkbox = &dialog[dialog.find(r#"name="allow-open""#).unwrap()..];
+        fields["allow-open"] = attribute(checkbox, "value").into();
+        assert!(!is_disabled(&browser.preview(fields.clone()).await));
+        browser.change(fields, &[" --yes"]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_sees_no_secret_of_a_route() {
+    let tokens = vec![token(ADMIN, Role::Admin, &[]), token("reader", Role::Read, &[])];
+    let server = upgraded(Options { tokens, ..Options::default() }).await;
+    let spec = json!({"namespace": "web", "request_headers": {"set": {"x-key": "sesame"}}});
+    let batch =
+        json!({"put": [{"kind": "route", "name": "a.test", "spec": spec}], "create_namespaces": true});
+    server.post("/api/resource/batch", batch).await.data();
+
+    for path in ["/ui/action?do=route&name=a.test", "/ui/history"] {
+        for (viewer, sees_it) in [(ADMIN, true), ("reader", false)] {
+            let html = answer(server.bare(Method::GET, path).bearer_auth(viewer)).await.text;
+            assert!(
+                html.contains("x-key") && html.contains("sesame") == sees_it,
+                "{viewer} at {path}: {html}"
+            );
+        }
+    }
 }

@@ -209,3 +209,47 @@ pub(crate) async fn change(events: &mut Events) -> Value {
     };
     tokio::time::timeout(crate::support::SOON, next).await.expect("a change should arrive")
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn subscribers_share_no_secrets_and_notice_other_rights() {
+    let tokens = vec![token(ADMIN, Role::Admin, &[]), token("reader", Role::Read, &[])];
+    let server = upgraded(Options { tokens, ..Options::default() }).await;
+    let put = async |key: &str| {
+        let spec = json!({"namespace": "web", "request_headers": {"set": {"x-key": key}}});
+        let batch =
+            json!({"put": [{"kind": "route", "name": "a.test", "spec": spec}], "create_namespaces": true});
+        server.post(RESOURCE_BATCH, batch).await.data();
+    };
+    let key = |event: &Value| event["resources"][0]["spec"]["request_headers"]["set"]["x-key"].clone();
+    put("first").await;
+
+    let mut admin = Events::open(watch(&server, ADMIN, "route")).await;
+    let mut reader = Events::open(watch(&server, "reader", "route")).await;
+    assert_eq!(key(&admin.expect("snapshot").await.data), "first");
+    let snapshot = reader.expect("snapshot").await.data;
+    assert_eq!(key(&snapshot), "(withheld)");
+    assert_eq!(snapshot["resources"][0]["spec"]["maintenance"], true);
+
+    let shown: Resource = serde_json::from_value(snapshot["resources"][0].clone()).unwrap();
+    let digest = FeedDigest::of_resource(&shown.key(), shown.mod_revision).to_string();
+    assert_eq!(reader.expect("bookmark").await.data["resource_digest"], digest);
+    assert_ne!(admin.expect("bookmark").await.data["resource_digest"], digest);
+
+    put("second").await;
+    assert_eq!(key(&change(&mut admin).await), "second");
+    assert_eq!(key(&change(&mut reader).await), "(withheld)");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_concurrent_changes_do_not_open_a_path_together() {
+    let server = start().await;
+    for round in 0..10 {
+        let put = async |path: &str, spec: Value| {
+            let route = json!({"kind": "route", "name": format!("{round}.test{path}"), "spec": spec});
+            server.post(RESOURCE_BATCH, json!({"put": [route], "create_namespaces": true})).await.status
+        };
+        let closed = json!({"namespace": "web", "allow_from": ["::1"]});
+        let statuses = tokio::join!(put("", closed), put("/api", json!({"namespace": "web"})));
+        assert!(matches!(statuses, (200, 409) | (409, 200)), "{statuses:?}");
+    }
+}

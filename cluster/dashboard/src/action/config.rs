@@ -131,7 +131,7 @@ impl Editor<'_> {
         };
         let diff = diff(language, &stored.text, &draft.text);
         let has_conflict = self.has_conflict(revision);
-        Ok(Plan { effects, warnings: Vec::new(), diff, command, input, path, body, has_conflict })
+        Ok(Plan { effects, diff, command, input, path, body, has_conflict, ..Plan::default() })
     }
 
     pub(super) fn delete_config(&self, entry: &ConfigEntry) -> Dialog {

@@ -3,26 +3,29 @@
 //!
 //! `page.js` requests the preview again when the viewer changes a field, and sends the confirmed request to the API.
 //!
-//! Modules use each other in one direction: `scope` ← `editor`, `node`, `split` ← `config`, `resource`, `rollout`.
+//! Modules use each other in one direction: `opening` ← `scope` ← `editor`, `node`, `split` ← `config`, `resource`, `rollout`.
 
 mod config;
 mod editor;
 mod node;
+mod opening;
 mod resource;
 mod rollout;
 mod scope;
 mod split;
 
-use kenger_types::Node;
 use kenger_types::api::path;
 use kenger_types::audit::{AuditEntry, Undo};
 use kenger_types::config::ConfigEntry;
 use kenger_types::policy::Policy;
 use kenger_types::resource::Resource;
 use kenger_types::text::shell_word;
+use kenger_types::{Node, Reason};
 use maud::{Markup, html};
 
 use editor::Editor;
+use opening::Opening;
+use resource::Loss;
 pub use scope::Fields;
 use scope::{Dialog, Plan, Scope, words};
 
@@ -73,28 +76,35 @@ pub fn config_action(viewer: &Viewer, current: Option<&ConfigEntry>, fields: &Fi
     Some(preview(viewer, fields, dialog, Tab::Config, Tab::Config.path()))
 }
 
-/// Previews a change of a route or a policy. `current` as in [`config_action`].
+/// Previews a change of a route or a policy. `current` as in [`config_action`]. `loss` describes the paths that a request
+/// would open.
 pub fn resource_action(
     viewer: &Viewer,
     current: Option<&Resource>,
     has_namespace: &dyn Fn(&kenger_types::NamespaceName) -> bool,
+    loss: Loss<'_>,
     fields: &Fields,
 ) -> Option<Preview> {
     let editor = Editor { language: viewer.language, fields };
     let dialog = match fields.get("do")?.as_str() {
         "policy" => {
             let name = fields.get("name")?.parse().ok().filter(has_namespace)?;
-            let dialog = editor.policy(&name, current);
+            let dialog = editor.policy(&name, current, loss);
             return Some(preview(viewer, fields, dialog, Tab::Services, &format!("/ui/ns/{name}")));
         }
-        "route" => editor.route(current, has_namespace)?,
-        _ => editor.delete_route(current?),
+        "route" => editor.route(current, has_namespace, loss)?,
+        _ => editor.delete_route(current?, loss),
     };
     Some(preview(viewer, fields, dialog, Tab::Routes, Tab::Routes.path()))
 }
 
-/// Previews the undo of a change.
-pub fn undo_action(viewer: &Viewer, entry: &AuditEntry, fields: &Fields) -> Option<Preview> {
+/// Previews the undo of a change. `loss` describes the paths that it would open.
+pub fn undo_action(
+    viewer: &Viewer,
+    entry: &AuditEntry,
+    loss: Option<Reason>,
+    fields: &Fields,
+) -> Option<Preview> {
     let language = viewer.language;
     let revision = entry.revision.filter(|_| entry.undoable)?;
 
@@ -104,10 +114,15 @@ pub fn undo_action(viewer: &Viewer, entry: &AuditEntry, fields: &Fields) -> Opti
         "The undo is rejected if a later change has touched the same objects.",
         "如果之后的变更修改过相同的对象，撤销会被拒绝。",
     );
+    let opening = loss.map(|loss| Opening::new(loss, fields));
+    let mut request = Undo::new(revision);
+    request.allow_open = Opening::allowed(opening.as_ref());
+
     let plan = Plan {
+        opening,
         effects: vec![effect.to_owned()],
         diff: audit::reversal(language, &changes),
-        ..Plan::new(path::AUDIT_UNDO, &Undo::new(revision), words(["undo", &revision.to_string()]))
+        ..Plan::new(path::AUDIT_UNDO, &request, words(["undo", &revision.to_string()]))
     };
     let title = say!(language, "Undo revision {revision}", "撤销修订 {revision}");
     let dialog = Dialog { title, fields: html! {}, plan: Ok(plan) };
@@ -126,6 +141,7 @@ fn preview(viewer: &Viewer, fields: &Fields, dialog: Dialog, tab: Tab, view: &st
                 @if let Some(value) = fields.get(name) { input type="hidden" name=(name) value=(value); }
             }
             (dialog.fields)
+            @if let Ok(Plan { opening: Some(opening), .. }) = &dialog.plan { (opening.input(language)) }
         }
         @match &dialog.plan {
             _ if !viewer.may_edit => {
@@ -139,7 +155,7 @@ fn preview(viewer: &Viewer, fields: &Fields, dialog: Dialog, tab: Tab, view: &st
             Ok(plan) => {
                 (describe(viewer, plan))
                 form.actions data-send=(format!("/ui{}", plan.path)) data-body=(plan.body) data-then=(view) {
-                    button type="submit" disabled[plan.has_conflict] { (dialog.title) } " " (cancel)
+                    button type="submit" disabled[plan.needs_consent()] { (dialog.title) } " " (cancel)
                     output.bad role="alert" {}
                     @if plan.has_conflict { p.held role="status" { (language.of(
                         "Someone else's change came first. To overwrite it, tick the box above.",
@@ -167,6 +183,7 @@ fn describe(viewer: &Viewer, plan: &Plan) -> Markup {
                 "printf %b " (shell_word(&input.replace('\\', r"\\").replace('\r', r"\r"))) " | "
             }
             "kengerctl " (arguments.join(" "))
+            @if plan.opening.as_ref().is_some_and(|opening| opening.is_confirmed) { " --yes" }
         } }
     }
 }

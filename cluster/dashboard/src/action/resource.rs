@@ -6,11 +6,12 @@ use kenger_types::api::{ResourceBatch, ResourceDelete, ResourcePut, path};
 use kenger_types::policy::Policy;
 use kenger_types::resource::{Kind, PublicKind, Resource, ResourceKey, Spec};
 use kenger_types::route::Route;
-use kenger_types::{Invalid, NamespaceName, Revision, parse};
+use kenger_types::{Invalid, NamespaceName, Reason, Revision, parse};
 use maud::html;
 use serde_json::Value;
 
 use super::editor::Editor;
+use super::opening::Opening;
 use super::scope::{Dialog, Plan, words};
 use crate::diff::diff;
 use crate::resource::toml_text;
@@ -20,12 +21,16 @@ const ROUTE_EXAMPLE: &str = "strip_prefix = true\ncompress = true\nrate = \"50/s
 const POLICY_EXAMPLE: &str = "[balance]\nmethod = \"least_requests\"\n\n[rollout]\nauto = true";
 const NAMESPACE: &str = "namespace";
 
+/// Describes the paths that a request would open.
+pub(super) type Loss<'a> = &'a dyn Fn(&ResourceBatch) -> Option<Reason>;
+
 impl Editor<'_> {
     /// Returns `None` if the route was deleted meanwhile.
     pub(super) fn route(
         &self,
         found: Option<&Resource>,
         has_namespace: &dyn Fn(&NamespaceName) -> bool,
+        loss: Loss<'_>,
     ) -> Option<Dialog> {
         let language = self.language;
         let current = if self.is_new() { None } else { Some(found?) };
@@ -41,7 +46,7 @@ impl Editor<'_> {
             if !target.is_empty() {
                 spec[NAMESPACE] = target.into();
             }
-            let (mut plan, spec) = self.put::<Route>(self.name(), current, spec)?;
+            let (mut plan, spec) = self.put::<Route>(self.name(), current, spec, loss)?;
             let missing = spec.reference().ok().flatten().filter(|name| !has_namespace(name));
             plan.warnings.extend(missing.map(|name| {
                 say!(
@@ -67,7 +72,7 @@ impl Editor<'_> {
         Some(Dialog { title, fields, plan })
     }
 
-    pub(super) fn delete_route(&self, route: &Resource) -> Dialog {
+    pub(super) fn delete_route(&self, route: &Resource, loss: Loss<'_>) -> Dialog {
         let language = self.language;
         let name = route.name.as_str();
         let mut batch = ResourceBatch::default();
@@ -83,7 +88,7 @@ impl Editor<'_> {
             warnings: vec![warning.to_owned()],
             diff: diff(language, &toml_text(&route.spec), ""),
             has_conflict: self.has_conflict(route.mod_revision),
-            ..Plan::new(path::RESOURCE_BATCH, &batch, command)
+            ..self.plan(batch, command, loss)
         };
         Dialog {
             title: say!(language, "Delete the route {name}", "删除路由 {name}"),
@@ -92,12 +97,13 @@ impl Editor<'_> {
         }
     }
 
-    pub(super) fn policy(&self, name: &NamespaceName, current: Option<&Resource>) -> Dialog {
+    pub(super) fn policy(&self, name: &NamespaceName, current: Option<&Resource>, loss: Loss<'_>) -> Dialog {
         let language = self.language;
         let stored = current.map(|policy| toml_text(&policy.spec)).unwrap_or_default();
         let text = self.typed("text", &stored);
 
-        let plan = parse_toml(text).and_then(|spec| Ok(self.put::<Policy>(name.as_str(), current, spec)?.0));
+        let plan =
+            parse_toml(text).and_then(|spec| Ok(self.put::<Policy>(name.as_str(), current, spec, loss)?.0));
         let fields = html! {
             (self.text_area(language.of("Policy (TOML)", "策略（TOML）"), text, POLICY_EXAMPLE))
             (self.revision_input(revision(current)))
@@ -111,6 +117,7 @@ impl Editor<'_> {
         name: &str,
         current: Option<&Resource>,
         spec: Value,
+        loss: Loss<'_>,
     ) -> Result<(Plan, Spec), String> {
         let language = self.language;
         let (key, spec) = normalize::<K>(name, spec).map_err(|error| error.to_string())?;
@@ -134,9 +141,15 @@ impl Editor<'_> {
             diff: diff(language, &toml_text(&stored), &toml_text(&spec)),
             input: Some(input),
             has_conflict: self.has_conflict(revision(current)),
-            ..Plan::new(path::RESOURCE_BATCH, &batch, words(["apply", "-"]))
+            ..self.plan(batch, words(["apply", "-"]), loss)
         };
         Ok((plan, spec))
+    }
+
+    fn plan(&self, mut batch: ResourceBatch, command: Vec<String>, loss: Loss<'_>) -> Plan {
+        let opening = loss(&batch).map(|loss| Opening::new(loss, self.fields));
+        batch.allow_open = Opening::allowed(opening.as_ref());
+        Plan { opening, ..Plan::new(path::RESOURCE_BATCH, &batch, command) }
     }
 }
 

@@ -8,6 +8,7 @@ use kenger_types::{NamespaceName, Node, NodeId, NodeStatus, ServiceVersion, Weig
 use maud::Markup;
 use serde::Serialize;
 
+use super::opening::Opening;
 use crate::language::Language;
 use crate::model::Service;
 
@@ -39,11 +40,17 @@ pub(super) struct Plan {
     pub(super) body: String,
     /// It would overwrite a later change, and the viewer has not agreed to that.
     pub(super) has_conflict: bool,
+    pub(super) opening: Option<Opening>,
 }
 
 impl Plan {
     pub(super) fn new(path: &'static str, body: &impl Serialize, command: Vec<String>) -> Self {
         Self { command, path, body: json(body), ..Self::default() }
+    }
+
+    /// Returns whether the viewer has yet to tick a box.
+    pub(super) fn needs_consent(&self) -> bool {
+        self.has_conflict || self.opening.as_ref().is_some_and(|opening| !opening.is_confirmed)
     }
 }
 

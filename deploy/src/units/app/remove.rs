@@ -6,9 +6,9 @@ use std::path::Path;
 use clap::Args;
 use kenger_sdk::NodeQuery;
 use kenger_types::NamespaceName;
-use kenger_types::api::{NamespaceDelete, NodeDelete};
+use kenger_types::api::{NamespaceDelete, NodeDelete, ResourceBatch, ResourceDelete};
 use kenger_types::inventory::TokenClaim;
-use kenger_types::route::Route;
+use kenger_types::route::{Restrictions, Route};
 
 use crate::Result;
 use crate::driver::machines;
@@ -118,11 +118,19 @@ async fn retire_namespace(registry: &Registry, purge: bool) -> Result<()> {
         return Ok(());
     }
 
-    for route in client.resources::<Route>().await? {
-        if route.spec.namespace.as_ref() == Some(namespace) {
-            client.delete_resource::<Route>(route.name.as_str(), Some(route.mod_revision)).await?;
-            say(&format!("deleted the route {}", route.name));
-        }
+    let mut routes = client.resources::<Route>().await?;
+    routes.retain(|route| route.spec.namespace.as_ref() == Some(namespace));
+    if !routes.is_empty() {
+        let mut batch = ResourceBatch::default();
+        batch
+            .delete
+            .extend(routes.iter().map(|route| ResourceDelete::new(route.key(), Some(route.mod_revision))));
+        // The pages behind their restrictions are gone with the application.
+        batch.allow_open = Restrictions::ALL;
+        client.write_resources(&batch).await?;
+    }
+    for route in &routes {
+        say(&format!("deleted the route {}", route.name));
     }
     Ok(client
         .delete_namespace(&NamespaceDelete { name: Some(namespace.clone()), ..NamespaceDelete::default() })

@@ -53,7 +53,11 @@ pub(super) fn require_open(
     let is_closed = |route: &Route| {
         route.maintenance && !route.maintenance_allow_from.as_deref().is_some_and(lists_client)
     };
-    if specs(resolved).any(is_closed) { Err(ProxyError::Maintenance) } else { Ok(()) }
+    match specs(resolved).find(|route| is_closed(route)) {
+        Some(route) if route.is_withheld() => Err(ProxyError::SecretsWithheld),
+        Some(_) => Err(ProxyError::Maintenance),
+        None => Ok(()),
+    }
 }
 
 /// Returns whether the route serves only some of the clients that may share a cache. Allowed networks may be those of the cache.

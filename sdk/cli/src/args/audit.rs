@@ -32,6 +32,9 @@ pub(crate) struct HistoryArgs {
 pub(crate) struct UndoArgs {
     /// Revision of the change, as `kengerctl history` shows it
     pub(crate) revision: Revision,
+    /// Do not ask before a path loses a password or an allow list
+    #[arg(short, long)]
+    pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) wait: WaitOption,
 }

@@ -50,7 +50,7 @@ pub(crate) struct ApplyOptions {
     /// Prune only in these namespaces, separated by commas
     #[arg(long, requires = "prune", value_name = "NAME,…", value_parser = parse::list::<NamespaceName>)]
     pub(crate) prune_ns: Vec<List<NamespaceName>>,
-    /// Do not ask before pruning with an empty file, or moving a serving route to a new namespace
+    /// Do not ask before opening a path that has a password or an allow list, pruning with an empty file, or moving a serving route to a new namespace
     #[arg(short, long)]
     pub(crate) yes: bool,
     #[command(flatten)]

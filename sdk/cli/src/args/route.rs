@@ -75,6 +75,9 @@ pub(crate) struct RouteListArgs {
 pub(crate) struct RouteDeleteArgs {
     #[command(flatten)]
     pub(crate) key: KeyArgs,
+    /// Do not ask before another route serves its paths without its password or allow list
+    #[arg(short, long)]
+    pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) condition: Condition,
     #[command(flatten)]
@@ -121,7 +124,7 @@ pub(crate) struct RouteSetArgs {
     /// Reset all options that this command does not name
     #[arg(long)]
     pub(crate) replace: bool,
-    /// Do not ask before a serving route moves to a namespace that does not exist
+    /// Do not ask before a path escapes a password or an allow list, or a serving route moves to a namespace that does not exist
     #[arg(short, long)]
     pub(crate) yes: bool,
     #[command(flatten)]

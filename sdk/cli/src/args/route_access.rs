@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::Args;
 use kenger_types::address::Network;
-use kenger_types::route::{HeaderName, Route};
+use kenger_types::route::{HeaderName, Restrictions, Route};
 use kenger_types::{Invalid, parse};
 
 use super::values::{List, OrDefault, Switch, or_off};
@@ -35,6 +35,14 @@ pub(crate) struct AccessFlags {
 }
 
 impl AccessFlags {
+    /// Returns the restrictions whose flags have the value `off`.
+    pub(crate) fn turned_off(&self) -> Restrictions {
+        let mut off = Restrictions::default();
+        off.passwords = self.password_file.as_deref().is_some_and(|file| parse::is_keyword(file, "off"));
+        off.allow_from = matches!(self.allow_from[..], [OrDefault::Default]);
+        off
+    }
+
     /// Reads the files, and returns a function that applies the flags to a route.
     pub(crate) fn read(&self, warn: &dyn Fn(&str)) -> Result<impl Fn(&mut Route) + use<'_>, Invalid> {
         let passwords = self.password_file.as_deref().map(read_unless_off).transpose()?;

@@ -1,69 +1,76 @@
-//! Warns about routes that take requests from a restricted one. Routes inherit nothing, so a longer path or a more
-//! specific host escapes the restriction.
+//! Asks before a change of routes takes a password or an allow list from a path. The members find such paths.
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
 
-use kenger_types::route::{Route, RouteKey};
+use kenger_sdk::{Client, Error};
+use kenger_types::api::{ResourceBatch, ResourceBatchResult};
+use kenger_types::reason::{Argument, code};
+use kenger_types::route::Restrictions;
 
+use crate::confirm::confirm;
+use crate::error::CommandError;
 use crate::output::Output;
 
-/// Warns about each such pair of which one route was `written`.
-pub(super) fn warn(routes: &BTreeMap<RouteKey, Route>, written: &BTreeMap<RouteKey, Route>, output: Output) {
-    let forwarding: Vec<_> = routes.iter().filter(|(_, route)| route.namespace.is_some()).collect();
-    for (outer, _) in routes.iter().filter(|(_, route)| route.is_restricted()) {
-        for (inner, _) in forwarding.iter().filter(|(inner, _)| overrides_host(inner, outer)) {
-            if (written.contains_key(inner) || written.contains_key(outer))
-                && let Some(warning) = warning(routes, inner, outer)
-            {
-                output.remark(&warning);
-            }
+/// What the user of one command has agreed to.
+pub(super) struct Consent {
+    /// The restrictions that the command line turns off by name.
+    turned_off: Restrictions,
+    /// `--yes`, or an earlier answer.
+    is_given: Cell<bool>,
+    output: Output,
+}
+
+impl Consent {
+    pub(super) fn new(yes: bool, output: Output) -> Self {
+        Self { turned_off: Restrictions::default(), is_given: Cell::new(yes), output }
+    }
+
+    pub(super) fn with_turned_off(self, turned_off: Restrictions) -> Self {
+        Self { turned_off, ..self }
+    }
+
+    pub(super) async fn write(
+        &self,
+        client: &Client,
+        batch: &ResourceBatch,
+    ) -> Result<ResourceBatchResult, CommandError> {
+        self.send(async |allow_open| {
+            let mut batch = batch.clone();
+            batch.allow_open = allow_open;
+            client.write_resources(&batch).await
+        })
+        .await
+    }
+
+    /// Sends a request with its `allow_open`. The first attempt has none, so that the user learns what would be opened.
+    pub(super) async fn send<T>(
+        &self,
+        request: impl AsyncFn(Restrictions) -> Result<T, Error>,
+    ) -> Result<T, CommandError> {
+        let mut result = request(Restrictions::default()).await;
+        if loss(&result).is_some() && !self.turned_off.is_empty() {
+            result = request(self.turned_off).await;
         }
+        let Some(loss) = loss(&result) else { return Ok(result?) };
+
+        if self.is_given.get() {
+            self.output.remark(&format!("warning: {loss}, which only --yes allows"));
+        } else {
+            confirm(&loss, "make this change anyway", false).map_err(|error| match error {
+                CommandError::Usage(_) => CommandError::Conflict(format!(
+                    "{loss}, so nothing was changed. Routes inherit nothing: give each its own restriction, the longest \
+                     path first. If this is intended, add --yes"
+                )),
+                other => other,
+            })?;
+            self.is_given.set(true);
+        }
+        Ok(request(Restrictions::ALL).await?)
     }
 }
 
-fn warning(routes: &BTreeMap<RouteKey, Route>, inner: &RouteKey, outer: &RouteKey) -> Option<String> {
-    let kept = restrictions(&routes[inner]);
-    let mut lost = restrictions(&routes[outer]);
-    lost.retain(|flag| !kept.contains(flag));
-    if lost.is_empty() {
-        return None;
-    }
-
-    let state = if kept.is_empty() {
-        "stays open to everyone".to_owned()
-    } else {
-        format!("lacks {}", lost.join(" and "))
-    };
-    if covers_path(outer, inner) {
-        return Some(format!("the route {inner} {state}; to restrict it too, give it the flags of {outer}"));
-    }
-
-    // Only the routes of the best host count, so `a.test` also takes the requests of `*.test/admin`.
-    let mut missing = outer.clone();
-    missing.host = inner.host.clone();
-    (covers_path(inner, outer) && !routes.contains_key(&missing))
-        .then(|| format!("{missing} {state}; to restrict it too, add that route with the flags of {outer}"))
-}
-
-fn restrictions(route: &Route) -> Vec<&'static str> {
-    let flags = [
-        route.allow_from.is_some().then_some("--allow-from"),
-        route.maintenance.then_some("--maintenance"),
-        route.passwords.is_some().then_some("--password-file"),
-    ];
-    flags.into_iter().flatten().collect()
-}
-
-/// Also true for the same host.
-fn overrides_host(inner: &RouteKey, outer: &RouteKey) -> bool {
-    let is_below = outer.host.wildcard_suffix().is_some_and(|suffix| inner.host.as_str().ends_with(suffix));
-    inner.group == outer.group && (inner.host == outer.host || is_below)
-}
-
-fn covers_path(outer: &RouteKey, inner: &RouteKey) -> bool {
-    if outer.exact {
-        return inner.exact && inner.path == outer.path;
-    }
-    let prefix = format!("{}/", outer.path.as_str().trim_end_matches('/'));
-    format!("{}/", inner.path).starts_with(&prefix)
+/// Returns what a rejected request would have opened.
+fn loss<T>(result: &Result<T, Error>) -> Option<String> {
+    let reason = result.as_ref().err()?.reason().filter(|reason| reason.has(code::opens_paths))?;
+    reason.argument("loss").map(Argument::text).map(str::to_owned)
 }

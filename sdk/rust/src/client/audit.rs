@@ -66,6 +66,14 @@ impl Client {
     /// See [`Error`]. Its code is [`Conflict`](kenger_types::ErrorCode::Conflict) if the change cannot be undone, or if
     /// that would overwrite a later change.
     pub async fn undo(&self, revision: Revision) -> Result<Undone, Error> {
-        Ok(self.call(&Call::post(path::AUDIT_UNDO, &Undo::new(revision), Repeat::Never)?).await?.data)
+        self.undo_with(&Undo::new(revision)).await
+    }
+
+    /// As [`Client::undo`], with all options of the request.
+    ///
+    /// # Errors
+    /// As [`Client::undo`].
+    pub async fn undo_with(&self, request: &Undo) -> Result<Undone, Error> {
+        Ok(self.call(&Call::post(path::AUDIT_UNDO, request, Repeat::Never)?).await?.data)
     }
 }

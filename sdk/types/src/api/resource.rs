@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Revision;
 use crate::resource::{KindName, Resource, ResourceKey, ResourceName, Spec};
+use crate::route::Restrictions;
 
 pub(crate) mod paths {
     /// `GET`: public [resources](crate::resource::Resource), filtered by `kind`, `name` and `ns`.
@@ -26,6 +27,9 @@ pub struct ResourceBatch {
     pub create_namespaces: bool,
     /// Run all checks, but change nothing.
     pub dry_run: bool,
+    /// Confirms that paths may be served without these restrictions of their routes.
+    #[serde(skip_serializing_if = "Restrictions::is_empty")]
+    pub allow_open: Restrictions,
 }
 
 impl ResourceBatch {

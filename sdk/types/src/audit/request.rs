@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::entry::{AuditChange, AuditEntry};
+use crate::route::Restrictions;
 use crate::schema::describe;
 use crate::{Invalid, Revision, Timestamp, parse};
 
@@ -94,12 +95,15 @@ pub struct AuditPage {
 pub struct Undo {
     /// The revision of an audit entry.
     pub revision: Revision,
+    /// Confirms that paths may be served without these restrictions of their routes.
+    #[serde(default, skip_serializing_if = "Restrictions::is_empty")]
+    pub allow_open: Restrictions,
 }
 
 impl Undo {
     /// Asks to undo `revision`.
     pub const fn new(revision: Revision) -> Self {
-        Self { revision }
+        Self { revision, allow_open: Restrictions { passwords: false, allow_from: false } }
     }
 }
 

@@ -17,17 +17,19 @@
 //! ```
 //!
 //! Modules import each other in one direction: `host`, `path` ← `key`, `redirect` ← `table` ← `guards`, and `headers`,
-//! `values`, `password`, `redirect` ← `spec` ← `maintenance`. `resolver` uses both.
+//! `values`, `password`, `redirect`, `secrets` ← `spec` ← `maintenance`. `resolver` and `openings` use both.
 
 mod guards;
 mod headers;
 mod host;
 mod key;
 mod maintenance;
+mod openings;
 mod password;
 mod path;
 mod redirect;
 mod resolver;
+mod secrets;
 mod spec;
 mod table;
 mod values;
@@ -36,10 +38,12 @@ pub use headers::{HeaderEdits, HeaderName, HeaderValue};
 pub use host::HostPattern;
 pub use key::{GroupName, RouteKey};
 pub use maintenance::namespaces_in_maintenance;
+pub use openings::{Restrictions, opened_paths};
 pub use password::{HashScheme, PasswordHash, UserName};
 pub use path::RoutePath;
 pub use redirect::RedirectUrl;
 pub use resolver::{Resolution, RouteResolver};
+pub use secrets::{closed_without_secrets, without_secrets};
 pub use spec::{Action, Route};
 pub use table::{Match, MatchError, RouteTable};
 pub use values::{Rate, Timeout};

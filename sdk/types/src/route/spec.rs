@@ -10,6 +10,7 @@ use super::headers::{HeaderEdits, HeaderName};
 use super::key::RouteKey;
 use super::password::{PasswordHash, UserName};
 use super::redirect::RedirectUrl;
+use super::secrets::{WITHHELD_HASH, WITHHELD_VALUE};
 use super::values::{REQUESTS_MAX, Rate, Timeout};
 use crate::address::Network;
 use crate::policy::HostHeader;
@@ -140,6 +141,13 @@ impl Route {
     /// Returns whether the route has a restriction or a rate limit. Since release 0.7.
     pub fn is_guard(&self) -> bool {
         self.is_restricted() || self.rate.is_some()
+    }
+
+    /// Returns whether the route has placeholders for its password hashes or request headers, because the reader's token may not
+    /// see them. Such a route cannot be written.
+    pub fn is_withheld(&self) -> bool {
+        self.passwords.iter().flatten().any(|(_, hash)| hash.as_str() == WITHHELD_HASH)
+            || self.request_headers.added().any(|(_, value)| value == WITHHELD_VALUE)
     }
 
     /// Returns whether this route may serve a request that a node could read as one of `other`: the client then reaches no
@@ -340,6 +348,14 @@ impl Kind for Route {
     }
 
     fn validate(&self) -> Result<(), Invalid> {
+        if self.is_withheld() {
+            return Err(Invalid(
+                "its password hashes or request headers were withheld from the token that has read it; export it with an \
+                 admin token"
+                    .to_owned(),
+            ));
+        }
+
         self.validate_action()?;
         self.validate_limits()?;
         self.validate_sizes()?;

@@ -60,7 +60,7 @@ pub(crate) async fn watch(
     let filter = caller.filter(request.input.ns.clone().map(Into::into)).inspect_err(|error| {
         rejection::note_reader(api, &request.client, (&request.uri, &request.headers), Some(caller), error);
     })?;
-    let filter = filter.with_kinds(resource_kinds(&request.headers)?);
+    let filter = filter.with_kinds(resource_kinds(&request.headers)?).with_secrets(caller.route_secrets());
     let filter = if reader::knows_splits(&request.headers) { filter } else { filter.with_folded_splits() };
     open(api.clone(), Caller::clone(caller), request, filter).await.map(Feed)
 }

@@ -9,11 +9,13 @@ use kenger_cluster::state::{Command, Proposal, Rejection, State};
 use kenger_types::audit::{
     AuditEntry, AuditPage, PAGE_DEFAULT_ENTRIES, PAGE_MAX_ENTRIES, Since, Undo, Undone,
 };
+use kenger_types::resource::Kind;
+use kenger_types::route::Route;
 use kenger_types::{NamespaceName, Revision};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{At, Authorized, Consistency, Result, config, propose, read, role, split};
+use super::{At, Authorized, Consistency, Result, config, openings, propose, read, role, split};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
@@ -99,6 +101,7 @@ fn page(state: &State, caller: &Caller, query: &AuditQuery, since_ms: u64) -> Au
         query.ns.as_ref().is_none_or(is_in) && rights::may_read(caller, state, delta)
     };
 
+    let secrets = caller.route_secrets();
     let mut page = AuditPage::default();
     let mut bytes = 0;
     for record in state.audit().records().filter(|record| is_selected(record)) {
@@ -112,7 +115,7 @@ fn page(state: &State, caller: &Caller, query: &AuditQuery, since_ms: u64) -> Au
         }
 
         bytes += record.bytes();
-        page.entries.push(view::entry(record, &deltas));
+        page.entries.push(view::entry(record, &deltas, &secrets));
     }
     page
 }
@@ -122,7 +125,7 @@ fn page(state: &State, caller: &Caller, query: &AuditQuery, since_ms: u64) -> Au
 pub(crate) async fn undo(
     api: &Api,
     caller: &Authorized<role::Read>,
-    Undo { revision, .. }: Undo,
+    Undo { revision, allow_open, .. }: Undo,
 ) -> Result<At<Undone>> {
     let reject = |reason: &str| Rejection::Undo { revision, reason: reason.to_owned() };
     let state = read(api, Consistency::Linearizable).await?.value;
@@ -149,11 +152,16 @@ pub(crate) async fn undo(
         _ => None,
     };
 
+    let command = Command::Undo { revision };
+    let has_routes = deltas.iter().any(|delta| delta.target.subject.kind() == Route::NAME);
+    let route_turn = if has_routes { Some(openings::check(api, &command, allow_open).await?) } else { None };
+
     let mut undone = Undone::default();
-    undone.revision = propose(api, caller, Command::Undo { revision }).await?.revision;
+    undone.revision = propose(api, caller, command).await?.revision;
+    drop(route_turn);
     split::follow_policies(api, &namespaces).await;
     for delta in deltas {
-        let mut change = view::change(delta);
+        let mut change = view::change(delta, &caller.route_secrets());
         std::mem::swap(&mut change.before, &mut change.after);
         change.ns = rights::namespace(&state, delta).cloned();
         undone.changes.push(change);

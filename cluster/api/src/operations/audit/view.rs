@@ -1,13 +1,16 @@
 //! Converts stored audit records to the entries that clients see.
 
+use kenger_cluster::RouteSecrets;
 use kenger_cluster::state::Actor;
 use kenger_cluster::state::audit::{AuditRecord, Delta, Value};
 use kenger_types::Timestamp;
 use kenger_types::audit::{ActorKind, AuditActor, AuditChange, AuditEntry};
+use kenger_types::resource::Kind;
+use kenger_types::route::{self, Route};
 use serde_json::json;
 
 /// Returns a record with only these of its deltas.
-pub(super) fn entry(record: &AuditRecord, deltas: &[&Delta]) -> AuditEntry {
+pub(super) fn entry(record: &AuditRecord, deltas: &[&Delta], secrets: &RouteSecrets) -> AuditEntry {
     let time = Timestamp::from_unix_ms(record.at_ms);
     let reason = record.actor.client().and_then(|client| client.reason.clone());
 
@@ -16,7 +19,7 @@ pub(super) fn entry(record: &AuditRecord, deltas: &[&Delta]) -> AuditEntry {
     entry.reason = reason.filter(|reason| !reason.is_empty());
     entry.undoes = record.undoes;
     entry.undoable = record.undoable_deltas().is_ok();
-    entry.changes = deltas.iter().map(|delta| change(delta)).collect();
+    entry.changes = deltas.iter().map(|delta| change(delta, secrets)).collect();
     entry
 }
 
@@ -34,13 +37,21 @@ fn actor(actor: &Actor) -> AuditActor {
     view
 }
 
-pub(super) fn change(delta: &Delta) -> AuditChange {
+pub(super) fn change(delta: &Delta, secrets: &RouteSecrets) -> AuditChange {
+    let is_route = delta.target.subject.kind() == Route::NAME;
+    let shown = |stored: &Value| match stored {
+        Value::Resource { spec, .. } if is_route && !secrets.includes(stored.reference().as_ref()) => {
+            route::without_secrets(spec).as_ref().unwrap_or(spec).value()
+        }
+        _ => value(stored),
+    };
+
     let mut change = AuditChange::default();
     change.kind = delta.target.subject.kind().into();
     change.ns.clone_from(&delta.ns);
     change.name = delta.target.subject.name();
-    change.before = delta.before.as_ref().map(value).unwrap_or_default();
-    change.after = delta.after.as_ref().map(value).unwrap_or_default();
+    change.before = delta.before.as_ref().map(shown).unwrap_or_default();
+    change.after = delta.after.as_ref().map(shown).unwrap_or_default();
     change
 }
 

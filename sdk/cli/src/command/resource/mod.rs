@@ -15,6 +15,7 @@ use kenger_types::{NamespaceName, Revision};
 use self::diff::Diff;
 use self::manifest::Manifest;
 use super::moved_routes::confirm_move;
+use super::open_routes::Consent;
 use super::{consistency, expect_namespace, gateway, literals, remark_staleness, route_remarks};
 use crate::args::{ApplyOptions, ExportArgs};
 use crate::confirm::confirm;
@@ -41,6 +42,9 @@ pub(super) async fn export(client: &Client, args: ExportArgs, output: Output) ->
         let max = bytes(manifest::MAX_BYTES);
         output.remark(&format!("warning: `apply` reads at most {max}; export in parts with --ns"));
     }
+    if listed.data.iter().any(|resource| is_withheld(&resource.key(), &resource.spec)) {
+        output.remark("warning: only an admin token gets password hashes and request headers, so this file cannot be applied");
+    }
     output.value(&listed.data, text)
 }
 
@@ -58,6 +62,13 @@ pub(super) async fn apply(
     {
         return Err(CommandError::Usage(format!(
             "{file}: {other} is not a {kind}; `kengerctl apply` accepts all kinds"
+        )));
+    }
+
+    if let Some((key, _)) = wanted.iter().find(|(key, spec)| is_withheld(key, spec)) {
+        return Err(CommandError::Usage(format!(
+            "{file}: {key} lacks its password hashes or request headers, which were withheld from the token of the export; \
+             export it again with an admin token"
         )));
     }
 
@@ -84,7 +95,10 @@ pub(super) async fn apply(
     let result = if batch.put.is_empty() && batch.delete.is_empty() {
         ResourceBatchResult::new(listed.revision.unwrap_or_default(), Vec::new())
     } else {
-        parts::write(client, &batch, &current, output).await.map_err(|error| in_file(error, &file))?
+        let consent = Consent::new(args.yes || args.dry_run, output);
+        parts::write(client, &batch, &current, &consent, output)
+            .await
+            .map_err(|error| in_file(error, &file))?
     };
 
     let diff = Diff::new(&namespaces, &current, &batch, result);
@@ -145,6 +159,10 @@ fn is_selected(resource: &Resource, namespaces: &[NamespaceName]) -> bool {
 fn is_hidden(resource: &Resource) -> bool {
     let kind = PublicKind::find(resource.kind.as_str());
     kind.is_ok_and(|kind| kind.descriptor.scope == Scope::Reference) && resource.spec == Spec::default()
+}
+
+fn is_withheld(key: &ResourceKey, spec: &Spec) -> bool {
+    key.kind.as_str() == Route::NAME && spec.decode_known().is_ok_and(|route: Route| route.is_withheld())
 }
 
 /// Replaces the position in the request, such as `put[3].spec`, by the name of the file.

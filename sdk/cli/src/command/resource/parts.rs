@@ -9,6 +9,7 @@ use kenger_types::limits::{RESOURCE_BATCH_MAX_BYTES, RESOURCE_BATCH_MAX_WRITES};
 use kenger_types::resource::{PUBLIC_KINDS, PublicKind, Resource, ResourceKey, Scope, Spec};
 use kenger_types::{ErrorCode, Revision, Timestamp};
 
+use crate::command::open_routes::Consent;
 use crate::error::CommandError;
 use crate::output::Output;
 
@@ -32,11 +33,12 @@ pub(super) async fn write(
     client: &Client,
     batch: &ResourceBatch,
     current: &Current,
+    consent: &Consent,
     output: Output,
 ) -> Result<ResourceBatchResult, CommandError> {
     let mut writes = writes(batch, current);
     if split(&writes).len() <= 1 {
-        return Ok(client.write_resources(batch).await?);
+        return consent.write(client, batch).await;
     }
 
     check_quotas(writes.iter(), current)?;
@@ -45,13 +47,13 @@ pub(super) async fn write(
 
     let mut total = ResourceBatchResult::new(Revision(0), Vec::new());
     for (number, part) in parts.iter().enumerate() {
-        match client.write_resources(&select(batch, part, true)).await {
+        match consent.write(client, &select(batch, part, true)).await {
             Ok(result) => merge(&mut total, result),
             // The member lacks the earlier parts, which make room in the quota. It has checked everything else.
-            Err(error) if number > 0 && error.code() == Some(ErrorCode::Conflict) => {
+            Err(CommandError::Registry(error)) if number > 0 && error.code() == Some(ErrorCode::Conflict) => {
                 total.resources.extend(part.iter().filter_map(Write::predicted));
             }
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(error),
         }
     }
     if batch.dry_run {
@@ -61,7 +63,7 @@ pub(super) async fn write(
     output.remark(&format!("the changes exceed one batch, and take effect in {} revisions", parts.len()));
     total.resources.clear();
     for (number, part) in parts.iter().enumerate() {
-        let result = client.write_resources(&select(batch, part, false)).await.inspect_err(|_| {
+        let result = consent.write(client, &select(batch, part, false)).await.inspect_err(|_| {
             output.remark(&format!(
                 "{number} of {} parts are applied; repeat the command to apply the rest",
                 parts.len()

@@ -7,10 +7,12 @@ mod url;
 mod view;
 
 use kenger_sdk::Client;
+use kenger_types::api::{ResourceBatch, ResourceDelete};
 use kenger_types::resource::Kind;
 use kenger_types::route::Route;
 use serde_json::json;
 
+use super::open_routes::Consent;
 use super::{gateway, resource};
 use crate::args::{RouteCommand, RouteDeleteArgs, RouteListArgs};
 use crate::error::CommandError;
@@ -57,7 +59,9 @@ async fn delete(client: &Client, args: RouteDeleteArgs, output: Output) -> Resul
         )));
     };
 
-    let revision = client.delete_resource::<Route>(&name, args.condition.if_revision).await?;
+    let mut batch = ResourceBatch::default();
+    batch.delete.push(ResourceDelete::new(route.key(), args.condition.if_revision));
+    let revision = Consent::new(args.yes, output).write(client, &batch).await?.revision;
     output.done(&json!({ "name": name, "revision": revision }), || {
         format!("route {name:?} deleted (revision {revision})")
     })?;

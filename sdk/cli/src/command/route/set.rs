@@ -13,6 +13,7 @@ use super::{loops, view};
 use crate::args::{HeaderFlags, LimitFlags, OrDefault, RouteSetArgs};
 use crate::command::literals;
 use crate::command::moved_routes::confirm_move;
+use crate::command::open_routes::Consent;
 use crate::command::{gateway, retry_on_conflict, route_remarks};
 use crate::error::CommandError;
 use crate::output::Output;
@@ -32,8 +33,9 @@ pub(super) async fn run(client: &Client, args: &RouteSetArgs, output: Output) ->
     let namespaces = client.namespaces(Consistency::Linearizable).await?.data;
     reject_stray_value(args, &namespaces)?;
 
+    let consent = Consent::new(args.yes, output).with_turned_off(args.access.turned_off());
     let Update { before, after, revision } = retry_on_conflict(args.condition.if_revision, || {
-        update(client, &key, args, &namespaces, &edit_access, output)
+        update(client, &key, args, &namespaces, &edit_access, &consent, output)
     })
     .await?;
 
@@ -84,6 +86,7 @@ async fn update(
     args: &RouteSetArgs,
     namespaces: &[Namespace],
     edit_access: &impl Fn(&mut Route),
+    consent: &Consent,
     output: Output,
 ) -> Result<Update, CommandError> {
     let name = key.to_string();
@@ -110,7 +113,7 @@ async fn update(
     batch.create_namespaces = true;
     batch.put.push(ResourcePut::new(ResourceKey::of::<Route>(&name)?, spec, Some(if_revision)));
 
-    let result = client.write_resources(&batch).await?;
+    let result = consent.write(client, &batch).await?;
     let revision = result.resources.first().map_or(result.revision, |written| written.mod_revision);
     Ok(Update { before, after, revision })
 }

@@ -34,6 +34,14 @@ reasons! {
     token_revoked(name: Text, time: Text)
         "the token \"{name}\" was revoked at {time}; ask an admin for a new one",
         "令牌“{name}”已于 {time} 被吊销；请向管理员申请新令牌";
+    opens_paths(loss: Reason)
+        "{loss}; restrict these paths too, or confirm this with `allow_open`",
+        "{loss}；请同样限制这些路径，或用 `allow_open` 确认";
+    loses_password(paths: Text) "{paths} would be served without a password", "{paths} 将无需密码即可访问";
+    loses_allow_list(paths: Text) "{paths} would be served without an allow list", "{paths} 将不受允许列表限制";
+    loses_both_restrictions(paths: Text, others: Text)
+        "{paths} would be served without a password, and {others} without an allow list",
+        "{paths} 将无需密码即可访问，{others} 将不受允许列表限制";
     no_gateway(ns: Text)
         "no gateway reports metrics for {ns}, so a failure would go unnoticed; start a gateway for {ns}, see \
          `kengerctl gateway list`, or start a manual rollout (`--manual`)",

@@ -1,0 +1,262 @@
+//! Finds the paths that a change of routes opens. Routes inherit nothing, so a longer path or a more specific host takes
+//! requests from a restricted route without its restrictions.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::iter;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::host::HostPattern;
+use super::key::{GroupName, RouteKey};
+use super::spec::Route;
+use crate::reason::{self, Reason};
+
+/// Maximum number of paths that a message names for each kind of restriction.
+const NAMED_MAX: usize = 5;
+
+type Routes = BTreeMap<RouteKey, Route>;
+
+/// The kinds of restriction that a change may take from a path only if its request says so.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Restrictions {
+    /// Paths may lose their passwords.
+    pub passwords: bool,
+    /// Paths may lose their allowed networks.
+    pub allow_from: bool,
+}
+
+impl Restrictions {
+    /// Both kinds.
+    pub const ALL: Self = Self { passwords: true, allow_from: true };
+
+    /// Returns whether no kind is selected.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Describes the paths that a change would serve without a restriction, except for these kinds. `None` if there are none.
+    pub fn unconfirmed(self, before: &Routes, after: &Routes) -> Option<Reason> {
+        let lost = |is_confirmed: bool, is_closed: fn(&Route) -> bool| match is_confirmed {
+            true => None,
+            false => summary(&opened_paths(before, after, is_closed)),
+        };
+        let passwords = lost(self.passwords, |route| route.passwords.is_some());
+        let networks = lost(self.allow_from, |route| route.allow_from.is_some());
+
+        match (passwords, networks) {
+            (Some(passwords), Some(networks)) => Some(reason::loses_both_restrictions(passwords, networks)),
+            (Some(paths), None) => Some(reason::loses_password(paths)),
+            (None, Some(paths)) => Some(reason::loses_allow_list(paths)),
+            (None, None) => None,
+        }
+    }
+}
+
+/// Returns the hosts and paths that are forwarded by an open route `after` a change, although a closed route matches them, or
+/// did `before`. Those that were in such a gap already do not count.
+pub fn opened_paths(before: &Routes, after: &Routes, is_closed: fn(&Route) -> bool) -> Vec<RouteKey> {
+    let keys = || before.keys().chain(after.keys());
+    let changed: BTreeSet<_> = keys()
+        .filter(|key| before.get(key) != after.get(key))
+        .map(|key| (&key.group, suffix(&key.host)))
+        .collect();
+    let mut hosts: BTreeSet<_> = keys().map(|key| (&key.group, &key.host)).collect();
+    hosts.retain(|(group, host)| suffixes(host).any(|suffix| changed.contains(&(group, suffix))));
+
+    let before = Index::new(before, is_closed);
+    let after = Index::new(after, is_closed);
+    let mut opened = Vec::new();
+    for (group, host) in hosts {
+        let before = before.of_host(group, host);
+        let after = after.of_host(group, host);
+        let paths = before.boundaries().chain(after.boundaries()).map(|key| (&key.path, key.exact));
+
+        for (path, exact) in BTreeSet::from_iter(paths) {
+            let place = RouteKey { group: group.clone(), host: host.clone(), path: path.clone(), exact };
+            let was_claimed = before.is_claimed(&place);
+            let was_gap = was_claimed && before.is_open(&place);
+            if after.is_open(&place) && (was_claimed || after.is_claimed(&place)) && !was_gap {
+                opened.push(place);
+            }
+        }
+    }
+    opened
+}
+
+fn summary(paths: &[RouteKey]) -> Option<String> {
+    let named =
+        paths.iter().take(NAMED_MAX).map(ToString::to_string).reduce(|list, path| list + ", " + &path)?;
+    Some(if paths.len() > NAMED_MAX { format!("{named} (+{})", paths.len() - NAMED_MAX) } else { named })
+}
+
+/// The routes of one host pattern, by path and exactness.
+type Paths<'a> = HashMap<(&'a str, bool), Entry<'a>>;
+
+#[derive(Clone, Copy)]
+struct Entry<'a> {
+    key: &'a RouteKey,
+    is_closed: bool,
+    forwards: bool,
+}
+
+/// Routes by their group and the [`suffix`] of their host.
+struct Index<'a>(HashMap<(&'a GroupName, &'a str), Paths<'a>>);
+
+impl<'a> Index<'a> {
+    fn new(routes: &'a Routes, is_closed: fn(&Route) -> bool) -> Self {
+        let mut hosts = HashMap::<_, Paths<'a>>::new();
+        for (key, route) in routes {
+            let entry = Entry { key, is_closed: is_closed(route), forwards: route.namespace.is_some() };
+            hosts
+                .entry((&key.group, suffix(&key.host)))
+                .or_default()
+                .insert((key.path.as_str(), key.exact), entry);
+        }
+        Self(hosts)
+    }
+
+    fn of_host(&'a self, group: &'a GroupName, host: &'a HostPattern) -> Matching<'a> {
+        Matching(suffixes(host).filter_map(|suffix| self.0.get(&(group, suffix))).collect())
+    }
+}
+
+/// The routes of each pattern that matches one host. Only those of the first, which is the most specific, serve its requests.
+struct Matching<'a>(Vec<&'a Paths<'a>>);
+
+impl<'a> Matching<'a> {
+    /// Returns the routes at whose paths [`Self::is_open`] or [`Self::is_claimed`] can change.
+    fn boundaries(&self) -> impl Iterator<Item = &'a RouteKey> {
+        let serving = self.0.iter().take(1).flat_map(|paths| paths.values());
+        let overridden =
+            self.0.iter().skip(1).flat_map(|paths| paths.values()).filter(|entry| entry.is_closed);
+        serving.chain(overridden).map(|entry| entry.key)
+    }
+
+    fn is_open(&self, place: &RouteKey) -> bool {
+        let serving =
+            self.0.first().and_then(|paths| prefixes(place).find_map(|path| paths.get(&path).copied()));
+        serving.is_some_and(|entry| entry.forwards && !entry.is_closed)
+    }
+
+    /// Returns whether a closed route matches, even if a more specific one serves.
+    fn is_claimed(&self, place: &RouteKey) -> bool {
+        self.0
+            .iter()
+            .any(|paths| prefixes(place).any(|path| paths.get(&path).is_some_and(|entry| entry.is_closed)))
+    }
+}
+
+/// Returns a domain as it is, `.example.com` for `*.example.com`, and nothing for `*`.
+fn suffix(host: &HostPattern) -> &str {
+    host.wildcard_suffix().unwrap_or(host.as_str())
+}
+
+/// Returns the suffixes of all patterns that match a host, the most specific first.
+fn suffixes(host: &HostPattern) -> impl Iterator<Item = &str> {
+    let own = suffix(host);
+    let wildcards = own.match_indices('.').filter(|(dot, _)| *dot > 0).map(|(dot, _)| &own[dot..]);
+    iter::once(own).chain(wildcards).chain((!own.is_empty()).then_some(""))
+}
+
+/// Returns the paths of all routes that match a place, with their exactness, the most specific first.
+fn prefixes(place: &RouteKey) -> impl Iterator<Item = (&str, bool)> {
+    let path = place.path.as_str();
+    let parents = path.rmatch_indices('/').map(|(slash, _)| &path[..slash.max(1)]);
+    let exact = place.exact.then_some((path, true));
+    exact.into_iter().chain(iter::once(path).chain(parents).map(|prefix| (prefix, false)))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// A final `!` closes a route, and a final `>` makes it a redirect.
+    fn routes(text: &str) -> Routes {
+        let route = |word: &str| {
+            let spec = match word.chars().last() {
+                Some('!') => json!({"namespace": "web", "allow_from": ["192.0.2.0/24"]}),
+                Some('>') => json!({"redirect": "https://other.test"}),
+                _ => json!({"namespace": "web"}),
+            };
+            (word.trim_end_matches(['!', '>']).parse().unwrap(), serde_json::from_value(spec).unwrap())
+        };
+        text.split_whitespace().map(route).collect()
+    }
+
+    fn opened(before: &str, after: &str) -> String {
+        let paths = opened_paths(&routes(before), &routes(after), Route::is_restricted);
+        Vec::from_iter(paths.iter().map(ToString::to_string)).join(" ")
+    }
+
+    #[test]
+    fn a_new_gap_is_found_in_either_order() {
+        for (before, after, expected) in [
+            ("a.test a.test/api", "a.test! a.test/api", "a.test/api"),
+            ("a.test!", "a.test! a.test/api", "a.test/api"),
+            ("", "a.test! a.test/api a.test/api/v2", "a.test/api a.test/api/v2"),
+            ("a.test/admin!", "a.test/admin! a.test=/admin", "a.test=/admin"),
+            ("a.test/admin!", "a.test/admin! a.test=/admin/", "a.test=/admin/"),
+            ("a.test! a.test/api>", "a.test! a.test/api", "a.test/api"),
+            ("*.a.test!", "*.a.test! x.y.a.test/api", "x.y.a.test/api"),
+            ("x.a.test *.b.a.test", "x.a.test *.b.a.test *!", "*.b.a.test x.a.test"),
+            ("*/admin!", "*/admin! a.test", "a.test/admin"),
+            ("in@a.test!", "in@a.test! in@a.test/api", "in@a.test/api"),
+        ] {
+            assert_eq!(opened(before, after), expected, "{before} -> {after}");
+        }
+    }
+
+    #[test]
+    fn a_lost_restriction_is_found_where_the_path_is_still_served() {
+        for (before, after, expected) in [
+            ("a.test!", "a.test", "a.test"),
+            ("a.test a.test/admin!", "a.test", "a.test/admin"),
+            ("a.test! *", "*", "a.test"),
+            ("a.test! */docs", "*/docs", "a.test/docs"),
+            ("a.test! a.test/api a.test/api/keys!", "a.test! a.test/api", "a.test/api/keys"),
+            ("*.a.test! x.a.test!", "*.a.test! x.a.test", "x.a.test"),
+        ] {
+            assert_eq!(opened(before, after), expected, "{before} -> {after}");
+        }
+    }
+
+    #[test]
+    fn other_changes_open_nothing() {
+        for (before, after) in [
+            ("a.test", "a.test a.test/admin!"),
+            ("a.test/api!", "a.test/api! a.test"),
+            ("a.test a.test/api", "a.test! a.test/api!"),
+            ("a.test!", "a.test! a.test/old>"),
+            ("a.test/app!", "a.test/app! a.test/apple"),
+            ("a.test=/!", "a.test=/! a.test a.test/api"),
+            ("a.test/admin!", "a.test/admin! a.test=/admin.css"),
+            ("*.a.test!", "*.a.test! a.test b.test in@x.a.test"),
+            ("*/admin!", "*/admin! a.test/admin! a.test"),
+            ("a.test!", ""),
+            ("a.test! a.test/admin!", "a.test!"),
+            ("a.test! b.test *", "a.test! *"),
+            // An existing gap.
+            ("a.test! a.test/api", "a.test! a.test/api a.test/api/v2 a.test/admin! b.test"),
+            ("a.test! a.test/api", "a.test/api"),
+            ("a.test! a.test/api a.test/api/v2", "a.test! a.test/api"),
+        ] {
+            assert_eq!(opened(before, after), "", "{before} -> {after}");
+        }
+    }
+
+    #[test]
+    fn a_message_names_only_the_first_paths_of_an_unconfirmed_kind() {
+        let after = routes("a.test! a.test/1 a.test/2 a.test/3 a.test/4 a.test/5 a.test/6 a.test/7");
+        let passwords = Restrictions { passwords: true, allow_from: false };
+        assert_eq!(
+            passwords.unconfirmed(&Routes::new(), &after).unwrap().text(),
+            "a.test/1, a.test/2, a.test/3, a.test/4, a.test/5 (+2) would be served without an allow list"
+        );
+        assert_eq!(Restrictions::ALL.unconfirmed(&Routes::new(), &after), None);
+    }
+}
