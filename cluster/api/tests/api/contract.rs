@@ -1,5 +1,6 @@
 //! Compares the API with the examples in `sdk/contract`. The SDKs are tested against the same files.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -141,11 +142,15 @@ async fn rollouts_match_the_examples() {
             .await
             .data();
         register(8082, "v2").await;
+        // Returns the response that it has waited for, because a later one may lack the stats again.
+        let latest = RefCell::new(Value::Null);
         until("the first step has begun", || async {
             let listed = server.get(&path).await;
+            latest.replace(listed.json.clone());
             listed.data()[0]["rollouts"][0]["step"] == 1 && listed.data()[0].get("now").is_some()
         })
         .await;
+        latest.into_inner()
     };
     let orders = json!({"ns": "orders", "host": "192.0.2.1", "port": 1, "metadata": {"version": "v6"}});
     server.post("/api/upstream/node/register", orders).await.data();
@@ -167,8 +172,7 @@ async fn rollouts_match_the_examples() {
         }
     }
     register(8081, "v1").await;
-    begin_first_step().await;
-    check_shape(&server.get(&path).await.json, &example["response"], "rollout_list");
+    check_shape(&begin_first_step().await, &example["response"], "rollout_list");
 
     let aborted = server.post("/api/upstream/rollout/abort", json!({"ns": "web"})).await;
     let listed = server.get(&path).await;
