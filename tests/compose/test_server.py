@@ -53,8 +53,7 @@ def visit(host, address, *flags):
 
 def test_the_public_token_works_only_without_the_file_for_servers(server):
     def exit_code():
-        line = "ctl node list demo --token change-me >/dev/null 2>&1; echo $?"
-        return int(server.kenger(line))
+        return int(server.kenger("ctl node list demo --token change-me >/dev/null 2>&1 && echo 0 || echo $?"))
 
     assert exit_code() == 77
 
