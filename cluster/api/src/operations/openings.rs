@@ -1,9 +1,9 @@
 //! Rejects a change of routes that takes a password or an allow list from a path, unless its request confirms that.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashSet};
 
 use kenger_cluster::state::{Command, Proposal, State};
-use kenger_types::resource::Kind;
+use kenger_types::resource::{Kind, ResourceKey};
 use kenger_types::route::{Restrictions, Route, RouteKey};
 use kenger_types::{ErrorCode, Reason, reason};
 use tokio::sync::MutexGuard;
@@ -37,19 +37,22 @@ pub(crate) fn unconfirmed(before: &State, command: &Command, allowed: Restrictio
 
     let changed =
         effects.iter().map(|effect| &effect.record().key).filter(|key| key.kind.as_str() == Route::NAME);
-    let hosts: BTreeSet<_> =
-        changed.filter_map(|key| Some(key.name.as_str().parse::<RouteKey>().ok()?.host)).collect();
-    let has_wildcard = hosts.iter().any(|host| host.wildcard_suffix().is_some());
+    let sites: HashSet<_> = changed.map(site).collect();
+    let has_wildcard = sites.iter().any(|site| site.contains('*'));
 
-    // Parsing the specs of all hosts would take most of the time.
+    // Parsing the routes of all hosts would take most of the time.
+    let is_related = |site: &str| has_wildcard || site.contains('*') || sites.contains(site);
     let related_routes = |state: &State| -> BTreeMap<RouteKey, Route> {
-        let routes = state.resource_records(Route::NAME).filter_map(|record| {
-            let key: RouteKey = record.key.name.as_str().parse().ok()?;
-            let is_related =
-                has_wildcard || key.host.wildcard_suffix().is_some() || hosts.contains(&key.host);
-            is_related.then(|| (key, record.spec.decode_known().unwrap_or_default()))
+        let records = state.resource_records(Route::NAME).filter(|record| is_related(site(&record.key)));
+        let routes = records.filter_map(|record| {
+            Some((record.key.name.as_str().parse().ok()?, record.spec.decode_known().unwrap_or_default()))
         });
         routes.collect()
     };
     allowed.unconfirmed(&related_routes(before), &related_routes(&after))
+}
+
+/// Returns the group and host in the stored name of a route, see [`RouteKey`].
+fn site(key: &ResourceKey) -> &str {
+    key.name.as_str().split(['=', '/']).next().unwrap_or_default()
 }
