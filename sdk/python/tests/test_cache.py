@@ -77,7 +77,7 @@ def test_a_callback_gets_the_saved_state_early_if_the_program_does_not_wait(memb
 
 
 def test_a_master_without_threads_saves_a_view_that_it_closes(member, monkeypatch):
-    monkeypatch.setattr("kengerkit._servers.forbids_threads", lambda: True)
+    monkeypatch.setattr("kengerkit._handover.forbids_threads", lambda: True)
     config = KengerClient(member.urls, TOKEN).config
     config.watch("shop.").wait().close()
     member.kill_member(0)

@@ -13,7 +13,7 @@ from conftest import LIMIT, TOKEN
 from launcher import Cluster, eventually
 from outages import OUTAGES, assert_new_workers_serve, failing, saved, store
 
-from kengerkit import KengerClient, ServerError, _fallback, _feed, _follower, _servers, http
+from kengerkit import KengerClient, ServerError, _fallback, _feed, _follower, _handover, http
 
 
 @pytest.fixture
@@ -158,7 +158,7 @@ def test_after_an_outage_a_view_gets_the_current_state_although_the_first_member
 
 def test_a_master_without_threads_starts_from_a_member(cluster, monkeypatch):
     store(cluster, 1)
-    monkeypatch.setattr(_servers, "forbids_threads", lambda: True)
+    monkeypatch.setattr(_handover, "forbids_threads", lambda: True)
     with failing(cluster, *OUTAGES["two frozen"]), watch(cluster) as view:
         assert view.wait().get("shop.port") == 1
         assert view.error

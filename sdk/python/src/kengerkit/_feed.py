@@ -8,7 +8,7 @@ from typing import Any, Callable, Optional
 
 import requests
 
-from . import _servers
+from . import _handover
 from ._children import never_close
 from ._failures import is_timeout
 from .exceptions import ServerError
@@ -71,7 +71,7 @@ class Feed:
             headers["Last-Event-ID"] = str(self._revision)
 
         # Members that are off must not use up the time until the view falls back.
-        asks_all = self._revision is None and _servers.can_connect_in_threads()
+        asks_all = self._revision is None and _handover.can_connect_in_threads()
         stream = self._http.stream(self._path, self._params, headers, IDLE_TIMEOUT, concurrently=asks_all)
         with stream as self._response:
             index = 0
@@ -94,7 +94,7 @@ class Feed:
         params = {**self._params, "consistency": "stale"} if is_stale else self._params
         headers = {CLUSTER_HEADER: self._cluster} if self._cluster else {}
 
-        asks_all = _servers.can_connect_in_threads()
+        asks_all = _handover.can_connect_in_threads()
         stream = self._http.stream(self._path, params, headers, timeout, deadline=deadline, concurrently=asks_all)
         with stream as response:
             for name, event in parse_events(response.iter_content(None)):

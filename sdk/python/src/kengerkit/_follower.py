@@ -14,7 +14,7 @@ from typing import Any, Callable, Generic, Optional
 
 import requests
 
-from . import _servers
+from . import _handover, _servers, _uwsgi
 from ._children import Caller, find_caller, is_helper_fork
 from ._failures import is_denial
 from ._feed import Json
@@ -66,11 +66,11 @@ class Follower(Generic[State]):
 
     def start(self) -> None:
         _running.add(self)
-        _servers.continue_in_workers(_resume_all)
-        _servers.check_options(registers=False)
+        _handover.continue_in_workers(_resume_all)
+        _uwsgi.check_options(registers=False)
         called_by = find_caller()
         is_import = called_by in (Caller.STARTUP_IMPORT, Caller.TARGET_IMPORT)
-        if _servers.forbids_threads():
+        if _handover.forbids_threads():
             self._poll()
         elif called_by is Caller.POOL_IMPORT or (is_import and not self._replica.on_change):
             _paused.add(self)
@@ -87,7 +87,7 @@ class Follower(Generic[State]):
         self._replica.detach()
         if self._replica.is_closed:
             _running.discard(self)
-        elif _servers.forbids_threads():
+        elif _handover.forbids_threads():
             self._next_poll = 0
         elif self._replica.on_change and not is_helper_fork() and listens_here():
             # This may be the worker of an unknown server, which relies on the callback.

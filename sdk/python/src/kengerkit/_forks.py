@@ -16,7 +16,7 @@ import time
 from collections.abc import Iterator
 from typing import Callable
 
-from ._servers import is_monkey_patched
+from ._greenlets import is_monkey_patched
 
 log = logging.getLogger("kengerkit")
 

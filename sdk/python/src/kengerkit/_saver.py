@@ -14,7 +14,7 @@ from . import _cache_file
 from ._cache import Cache
 from ._cache_file import Stored
 from ._forks import new_thread
-from ._servers import call_blocking
+from ._greenlets import call_blocking
 from ._snapshot import Snapshot, State, Subject
 
 log = logging.getLogger("kengerkit")

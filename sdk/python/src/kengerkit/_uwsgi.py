@@ -1,9 +1,15 @@
 """What uWSGI tells about itself, through the module that it builds into its interpreter."""
 
+import functools
+import logging
 import os
 import sys
 from types import ModuleType
 from typing import Any, Callable
+
+from ._greenlets import is_monkey_patched
+
+log = logging.getLogger("kengerkit")
 
 
 def module() -> Any:
@@ -38,14 +44,30 @@ def after_fork(callback: Callable[[], None]) -> None:
     uwsgi.__class__ = Module
 
 
-def thread_hints(is_patched: bool) -> list[str]:
+def check_options(registers: bool) -> bool:
+    """Logs the options that uWSGI lacks, and returns whether threads run in its workers."""
+    if not module():
+        return True
+    stalls = _thread_hints()
+    if module().worker_id() <= 1:
+        for hint in stalls + (_registration_hints() if registers else []):
+            _log_once(hint)
+    return not stalls
+
+
+@functools.cache
+def _log_once(hint: str) -> None:
+    log.warning("change the options of uWSGI: %s", hint)
+
+
+def _thread_hints() -> list[str]:
     """Returns what to change so that background threads run while a worker is idle."""
-    if is_patched and "gevent" not in _enabled_options():
+    if is_monkey_patched() and "gevent" not in _enabled_options():
         return ["add --gevent 100, or heartbeats and watches stall in this monkey-patched application"]
     return [] if module().has_threads else ["add --enable-threads, or heartbeats and watches stall between requests"]
 
 
-def registration_hints() -> list[str]:
+def _registration_hints() -> list[str]:
     """Returns what to change so that the node stays online, and is drained before the server stops."""
     uwsgi = module()
     enabled = _enabled_options()

@@ -9,7 +9,7 @@ from typing import Any, Callable, Optional
 
 import requests
 
-from . import _address, _servers, _settings, _signals, _uwsgi
+from . import _address, _handover, _settings, _signals, _uwsgi
 from ._children import Caller, find_caller
 from ._keepalive import KeepAlive, Place, caller
 from ._listeners import listens_here
@@ -127,8 +127,8 @@ class ServiceRegistry:
                 self.register()
             return
 
-        _servers.continue_in_workers(self._resume)
-        self._start(KeepAlive.register_for_workers if _servers.forbids_threads() else KeepAlive.begin)
+        _handover.continue_in_workers(self._resume)
+        self._start(KeepAlive.register_for_workers if _handover.forbids_threads() else KeepAlive.begin)
 
     def _is_helper(self) -> bool:
         """Returns whether this is a child process that leaves the registration to its parent."""
@@ -159,7 +159,7 @@ class ServiceRegistry:
         keepalive = KeepAlive(self, self._node, self.heartbeat_interval, self.drain_timeout, self.auto_deregister)
         address = keepalive.address
         # A signal would wait for ever for a thread that does not run.
-        has_thread = _servers.check_options(registers=True) and not _servers.forbids_threads()
+        has_thread = _uwsgi.check_options(registers=True) and not _handover.forbids_threads()
         if self.auto_deregister and has_thread and not _signals.hold_for(keepalive):
             log.info("SIGTERM does not wait for %s: it was not started in the main thread", address)
         try:
@@ -219,7 +219,7 @@ class ServiceRegistry:
         if self._is_left_to_parent:
             return True
         is_parent = self._pid != os.getpid() and self._pid == os.getppid()
-        return self._keepalive is not None and (is_parent or self._keepalive.is_alive() or _servers.forbids_threads())
+        return self._keepalive is not None and (is_parent or self._keepalive.is_alive() or _handover.forbids_threads())
 
     @property
     def is_registered(self) -> bool:
