@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from conftest import TOKEN, FakeRegistry, fake_registry, free_port
+from conftest import TOKEN, FakeRegistry, fake_registry, free_port, ok
 
-from kengerkit import KengerClient, ServiceRegistry
+from kengerkit import AuthenticationError, KengerClient, ServiceRegistry
 
 
 def service(client: KengerClient) -> ServiceRegistry:
@@ -148,3 +148,29 @@ def test_a_version_does_not_absorb_another_pair(monkeypatch, text):
 def test_failover_gets_past_a_repeated_member(registry: FakeRegistry) -> None:
     down = f"127.0.0.1:{free_port()}"
     assert service(KengerClient([down, f"http://{down}", registry.url], TOKEN)).register()
+
+
+@pytest.mark.parametrize("entry", ["default", "machine 127.0.0.1"])
+def test_no_password_from_netrc_is_sent(registry, monkeypatch, tmp_path, entry):
+    (tmp_path / ".netrc").write_text(f"{entry} login anna password hunter2\n")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.delenv("NETRC", raising=False)
+    registry.answers.update(list=(307, "/api/config/search"), search=ok({"total": 0}), add=ok({}))
+
+    config = KengerClient([registry.url, "127.0.0.1:1"], TOKEN).config
+    config.set("key", "value")
+    config.list()
+    # The first request is a probe.
+    assert [header for _, header in registry.authorizations] == [None] + [f"Bearer {TOKEN}"] * 3
+
+    with fake_registry() as elsewhere:
+        registry.answers["list"] = 307, elsewhere.url
+        with pytest.raises(AuthenticationError):
+            config.list()
+        assert elsewhere.authorizations == [("http", None)]
+
+
+def test_a_password_in_the_address_is_sent(registry):
+    with pytest.raises(AuthenticationError):
+        KengerClient(f"http://a:b@127.0.0.1:{registry.port}").config.list()
+    assert registry.authorizations == [("http", "Basic YTpi")]

@@ -11,6 +11,7 @@ import requests
 from . import _handover
 from ._children import never_close
 from ._failures import is_timeout
+from ._session import socket_of
 from .exceptions import ServerError
 from .http import KEEPALIVE_HEADER, HttpClient
 
@@ -114,10 +115,10 @@ class Feed:
         self._revision = None
         response, self._response = self._response, None
         if response is not None:
+            never_close(response)
             # `close` would wait for a lock of the parent's thread. The number stays taken, because `response` owns it.
             with contextlib.suppress(OSError, ValueError, AttributeError), open(os.devnull, "rb") as null:
-                os.dup2(null.fileno(), response.raw.fileno(), inheritable=False)
-                never_close(response)
+                os.dup2(null.fileno(), socket_of(response).fileno(), inheritable=False)
 
     def _advance(self, name: str, event: Json, is_first: bool) -> bool:
         """Checks an event against the position, and returns whether it is new."""

@@ -4,6 +4,7 @@ Python cannot inspect a certificate chain during the handshake. So a pinned clie
 verification or credentials, and reconnects with the certificate that matches its pin as the only root.
 """
 
+import _ssl
 import hashlib
 import socket
 import ssl
@@ -75,17 +76,15 @@ class TlsAdapter(BaseAdapter):
             yield verified
 
         if self.trust.roots:
-            context = _context(self.trust.roots)
             # The file may hold an intermediate CA. Python 3.9 lacks this flag.
-            context.verify_flags |= getattr(ssl, "VERIFY_X509_PARTIAL_CHAIN", 0)
+            context = _context(self.trust.roots, getattr(ssl, "VERIFY_X509_PARTIAL_CHAIN", 0))
             yield _Pool(context, urlsplit(f"//{member}").hostname, "the CA file")
 
         if self.trust.pins:
             offered = _download_cas(member + prefix, _server_name(self.trust.pins[0]), options)
             for pin in self.trust.pins:
                 if pin in offered:
-                    context = _context(offered[pin])
-                    context.verify_flags |= ssl.VERIFY_X509_STRICT
+                    context = _context(offered[pin], ssl.VERIFY_X509_STRICT)
                     yield _Pool(context, _server_name(pin), f"the pin {pin}")
 
 
@@ -127,6 +126,10 @@ class _SealedContext:
     verify_mode = ssl.CERT_REQUIRED
     check_hostname = True
 
+    # For urllib3-future, which niquests installs in place of urllib3. It would verify HTTP/3 by the public roots, and
+    # tries that only if the context allows TLS 1.3.
+    options = (ssl.OP_NO_TLSv1_3,)
+
     def __init__(self, context: ssl.SSLContext, server_name: Optional[str]) -> None:
         self._context = context
         self._server_name = server_name
@@ -137,11 +140,21 @@ class _SealedContext:
     def set_alpn_protocols(self, _: object) -> None:
         """HTTP/1.1 needs no negotiation."""
 
+    def set_ciphers(self, _: object) -> None:
+        """Ignores the preference of urllib3-future."""
+
+    def set_ech_configs(self, _: object) -> "_SealedContext":
+        """With rtls or utls installed, urllib3-future replaces each context that lacks this method."""
+        return self
+
     def wrap_socket(self, sock: socket.socket, **_: object) -> ssl.SSLSocket:
         try:
-            return self._context.wrap_socket(sock, server_hostname=self._server_name)
+            connection = self._context.wrap_socket(sock, server_hostname=self._server_name)
         except OSError as error:
             raise _HandshakeError(error) from None
+        # urllib3-future reads `verify_mode` there, and would warn of each download of the CA.
+        connection._context = self  # type: ignore[attr-defined]
+        return connection
 
     def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, **_: object) -> ssl.SSLObject:
         """Used inside the TLS connection to an https proxy."""
@@ -150,9 +163,7 @@ class _SealedContext:
 
 def _download_cas(member: str, server_name: str, options: dict[str, Any]) -> dict[str, bytes]:
     """Returns the certificates that an unverified server offers, by their pins."""
-    unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    unverified.check_hostname = False
-    unverified.verify_mode = ssl.CERT_NONE
+    unverified = _plain_context(check_hostname=False, verify_mode=ssl.CERT_NONE)
     pool = _Pool(unverified, server_name, "any CA")
 
     # Without a session, there are no credentials, cookies or redirects.
@@ -171,10 +182,20 @@ def _download_cas(member: str, server_name: str, options: dict[str, Any]) -> dic
     return {hashlib.sha256(der).hexdigest(): der for der in offered}
 
 
-def _context(roots: bytes) -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
+def _context(roots: bytes, verify_flags: int) -> ssl.SSLContext:
+    verify_flags |= ssl.VERIFY_X509_TRUSTED_FIRST
+    context = _plain_context(minimum_version=ssl.TLSVersion.TLSv1_2, verify_flags=verify_flags)
     context.load_verify_locations(cadata=roots)
+    return context
+
+
+def _plain_context(**settings: object) -> ssl.SSLContext:
+    """Returns a context without roots. truststore and pip-system-certs inject a subclass that adds the system's."""
+    kind = next(kind for kind in ssl.SSLContext.__mro__ if "truststore" not in kind.__module__)
+    context: ssl.SSLContext = kind(ssl.PROTOCOL_TLS_CLIENT)
+    for name, value in settings.items():
+        # The properties of `ssl.SSLContext` recurse endlessly once that name refers to a subclass.
+        getattr(_ssl._SSLContext, name).__set__(context, value)
     return context
 
 

@@ -2,26 +2,21 @@
 
 import contextlib
 import copy
-import ipaddress
 import math
-import netrc  # noqa: F401 - `requests` would import it in our threads, and a fork would inherit the import's lock
 import os
-import socket
 import time
 from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any, Optional, Union
-from urllib.parse import urlsplit
 
 import requests
-from requests.adapters import BaseAdapter
 from urllib3.exceptions import NewConnectionError
 
 from . import _failures, _settings
 from ._children import never_close
 from ._credentials import Credentials, FilePath, Pins
-from ._forks import tls_request
 from ._race import race
+from ._session import Session, is_https, socket_of
 from ._tls import HEALTH_PATH, NotSentError, TlsAdapter
 from .exceptions import AuthenticationError, KengerKitError, NotFoundError, ServerError, TrustError, ValidationError
 
@@ -41,37 +36,6 @@ TIMEOUT_MIN = 0.05
 KEEPALIVE_HEADER = "X-Kenger-Keepalive-Ms"
 #: A stream has failed after this many of these intervals without data.
 KEEPALIVES_MISSED_MAX = 2.25
-
-
-class _Session(requests.Session):
-    """Never downgrades from TLS, and never uses a proxy for loopback."""
-
-    __attrs__ = [*requests.Session.__attrs__, "tls"]  # noqa: RUF012
-
-    #: Set once there is a pin or CA file. It then sends every request, whatever adapters are mounted.
-    tls: Optional[TlsAdapter] = None
-
-    def get_adapter(self, url: str) -> BaseAdapter:
-        return self.tls if self.tls and url.startswith("https://") else super().get_adapter(url)
-
-    def get_redirect_target(self, resp: requests.Response) -> Optional[str]:
-        target = super().get_redirect_target(resp)
-        return _with_tls(target) if target and resp.url.startswith("https://") else target
-
-    def close(self) -> None:
-        super().close()
-        if self.tls:
-            self.tls.close()
-
-    def send(self, request: requests.PreparedRequest, **options: Any) -> requests.Response:
-        url = request.url or ""
-        if self.tls:
-            request.url = url = _with_tls(url)
-        # A proxy would see the token, and connect to its own machine.
-        if requests.utils.select_proxy(url, options.get("proxies")) and _is_loopback(urlsplit(url).hostname or ""):
-            options["proxies"] = {}
-        with tls_request() if _is_https(url) else contextlib.nullcontext():
-            return super().send(request, **options)
 
 
 class HttpClient:
@@ -97,7 +61,7 @@ class HttpClient:
         self.timeout = timeout
         #: Grows while the members are slow.
         self._patience = PATIENCE_MIN
-        self.session = _Session()
+        self.session = Session()
         self.session.headers["Content-Type"] = "application/json"
         self._pid = os.getpid()
         self._credentials = Credentials(token, token_file, pin, pin_file, ca_file)
@@ -165,7 +129,7 @@ class HttpClient:
         self._prepare_session()
         first, *others = self._order()
         # A plaintext member must not get the token before it is known whether TLS fails with another one.
-        may_downgrade = not self.session.tls and any(_is_https(other) != _is_https(first) for other in others)
+        may_downgrade = not self.session.tls and any(is_https(other) != is_https(first) for other in others)
         if may_downgrade or not others:
             return self._open(path, timeout, request)
 
@@ -299,7 +263,7 @@ class HttpClient:
                 # Frees the connection of a stream.
                 _ = response.content
         except requests.RequestException as error:
-            if isinstance(error, requests.exceptions.SSLError) and _is_https(member):
+            if isinstance(error, requests.exceptions.SSLError) and is_https(member):
                 self._unverified.add(member)
             if not _was_not_sent(error):
                 _failures.reword(error, member)
@@ -349,7 +313,7 @@ class HttpClient:
     def _is_downgrade(self, member: str) -> bool:
         """Plaintext members are skipped after a TLS failure, which must not expose the token."""
         has_failed = not self._unverified.isdisjoint(self.members)
-        return has_failed and not self.session.tls and not _is_https(member)
+        return has_failed and not self.session.tls and not is_https(member)
 
     def _leave(self, member: str) -> None:
         """Changes to the next member, unless another thread has done that already."""
@@ -391,43 +355,16 @@ def _limit_silence(stream: requests.Response, timeout: float) -> None:
     if interval_ms.isdecimal():
         timeout = _at_most(timeout, KEEPALIVES_MISSED_MAX * int(interval_ms) / 1000)
 
-    # `requests` has no interface for this, and `connection.sock` is None after `Connection: close`. A stream that has
-    # ended has no socket.
-    raw: Any = stream.raw
+    # A stream that has ended has no socket.
     with contextlib.suppress(AttributeError):
-        raw._fp.fp.raw._sock.settimeout(timeout)
+        socket_of(stream).settimeout(timeout)
 
 
 def _member_urls(texts: Sequence[str]) -> list[str]:
     urls = [_settings.trim(text).rstrip("/") for text in texts if text.strip()]
-    scheme = "https" if any(map(_is_https, urls)) else "http"
+    scheme = "https" if any(map(is_https, urls)) else "http"
     # Failover finds a member by its address, and would never get past a repeated one.
     return list(dict.fromkeys(url if "://" in url else f"{scheme}://{url}" for url in urls))
-
-
-def _is_https(url: str) -> bool:
-    return url.lower().startswith("https://")
-
-
-def _with_tls(url: str) -> str:
-    """Changes http to https. The port stays, because members serve both on the same one."""
-    parts = urlsplit(url)
-    if parts.scheme == "http":
-        parts = parts._replace(scheme="https", netloc=parts.netloc if parts.port else f"{parts.netloc}:80")
-    return parts.geturl()
-
-
-def _is_loopback(host: str) -> bool:
-    # RFC 6761, section 6.3.
-    if host.rstrip(".").rpartition(".")[2] == "localhost":
-        return True
-    try:
-        found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):
-        # The proxy may be able to resolve the name.
-        return False
-    addresses = (ipaddress.ip_address(str(address[0]).removeprefix("::ffff:")) for *_, address in found)
-    return any(address.is_loopback or address.is_unspecified for address in addresses)
 
 
 def _was_not_sent(error: requests.RequestException) -> bool:
