@@ -1,7 +1,10 @@
 """The configuration of a real cluster."""
 
+import contextlib
+import copy
 import enum
-import logging
+import json
+import pickle
 import uuid
 
 import pytest
@@ -160,42 +163,41 @@ def shop(cluster):
     return connect(cluster, cluster.token("shop", "read", "--write-config", "shop.", "--read-config", "pay."))
 
 
-def warnings(caplog):
-    return [text for name, level, text in caplog.record_tuples if name == "kengerkit" and level >= logging.WARNING]
-
-
-def watched(config, prefix, key):
-    with config.watch(prefix) as watch:
-        return watch.get(key)
+def watched(config, prefix, read):
+    with contextlib.closing(config.watch(prefix)) as watch:
+        return read(watch.wait())
 
 
 READS = {
     "get": lambda config, key: config.get(key),
     "get_detail": lambda config, key: config.get_detail(key),
     "search": lambda config, key: config.search(key)["items"] or None,
-    "watch everything": lambda config, key: watched(config, "", key),
-    "watch the key": lambda config, key: watched(config, key, "shop.other"),
+    "watch everything": lambda config, key: watched(config, "", lambda watch: watch.get(key)),
+    "watch the key": lambda config, key: watched(config, key, lambda watch: watch.values or None),
+    "values": lambda config, key: watched(config, "", lambda watch: watch.values.get(key)),
+    "in values": lambda config, key: watched(config, "", lambda watch: key in watch.values or None),
+    "update": lambda config, key: watched(config, "", lambda watch: next(iter(watch)).values.get(key)),
 }
 
 
 @pytest.mark.parametrize("exists", [True, False])
 @pytest.mark.parametrize("read", READS)
-def test_a_key_that_the_token_does_not_cover_is_logged_once(config, shop, caplog, read, exists):
+def test_a_key_that_the_token_does_not_cover_raises(config, shop, read, exists):
     key = f"common.{uuid.uuid4()}"
     if exists:
         config.set(key, 5, "int")
 
-    assert [READS[read](shop, key) for _ in range(3)] == [None] * 3
-    (warning,) = warnings(caplog)
-    assert "does not cover" in warning and key in warning and "pay.*, shop.*" in warning
+    with pytest.raises(KengerKitError, match=rf"does not cover .*{key}.* only pay\.\*, shop\.\*") as raised:
+        READS[read](shop, key)
+    assert (raised.value.code, raised.value.error) == (403, "permission_denied")
 
 
-def test_a_key_is_logged_although_a_covered_one_contains_it(config, shop, caplog, key):
+def test_a_key_raises_although_a_covered_one_contains_it(config, shop, key):
     config.set(key, "text")
     part = key.removeprefix("shop.")
-    assert (shop.search(part)["total"], warnings(caplog)) == (1, [])
-    assert shop.get(part) is None
-    assert len(warnings(caplog)) == 1
+    assert shop.search(part)["total"] == 1
+    with pytest.raises(KengerKitError, match="does not cover"):
+        shop.get(part)
 
 
 @pytest.mark.parametrize("read", READS)
@@ -205,21 +207,38 @@ def test_covered_keys_are_read_in_silence(cluster, config, shop, caplog, key, re
     assert READS[read](config, "common.missing") is READS[read](everything, "common.missing") is None
 
     config.set(key, "text")
-    assert shop.get(key) == watched(shop, "shop.", key) == "text"
+    assert READS[read](shop, key)
     assert shop.list()["items"]
-    assert warnings(caplog) == []
+    assert caplog.messages == []
 
 
-def test_no_prefix_covers_the_admin_tokens(cluster, caplog):
-    assert connect(cluster, cluster.token("everything", "read", "--read-config", "*")).get("api_tokens") is None
-    assert "does not cover" in caplog.text
+@pytest.mark.parametrize("prefix", ["", "sho", "shop."])
+def test_a_watch_has_the_covered_part_of_its_prefix(config, shop, key, prefix):
+    config.set(key, "text")
+    values = watched(shop, prefix, lambda watch: watch.values)
+    assert values[key] == "text"
+    assert json.loads(json.dumps(values)) == pickle.loads(pickle.dumps(values)) == copy.deepcopy(values) == values
+    with pytest.raises(KeyError):
+        values["shop.missing"]
+    with pytest.raises(KeyError if prefix == "shop." else KengerKitError):
+        values["show.missing"]
+
+
+def test_a_key_outside_the_prefix_of_a_watch_raises(config):
+    with pytest.raises(ValueError, match=r"start with 'shop\.', and 'limit' does not"):
+        watched(config, "shop.", lambda watch: watch.get("limit", 100))
+
+
+def test_no_prefix_covers_the_admin_tokens(cluster):
+    with pytest.raises(KengerKitError, match="does not cover"):
+        connect(cluster, cluster.token("everything", "read", "--read-config", "*")).get("api_tokens")
 
 
 def test_a_change_of_such_a_key_does_not_claim_that_it_is_missing(config, shop):
     config.set("common.limit", 5, "int")
     for change in lambda key: shop.update_by_key(key, 6), shop.delete_by_key:
         for key in "common.limit", "common.missing":
-            with pytest.raises(ValidationError, match="does not cover"):
+            with pytest.raises(KengerKitError, match="does not cover"):
                 change(key)
         with pytest.raises(ValidationError, match="there is no"):
             change("shop.missing")
@@ -230,11 +249,21 @@ def test_a_watch_gets_the_keys_of_a_new_token(cluster, config, tmp_path):
     file = tmp_path / "token"
     file.write_text(cluster.token("narrow", "read", "--read-config", "shop."))
 
-    with KengerClient(cluster.urls, timeout=LIMIT, token_file=file).config.watch("rotated.") as watch:
-        assert watch.values == {}
+    updates = []
+    client = KengerClient(cluster.urls, timeout=LIMIT, token_file=file)
+
+    with contextlib.closing(client.config.watch("rotated.", updates.append)) as watch:
+        with pytest.raises(KengerKitError, match="does not cover"):
+            watch.wait()
         file.write_text(cluster.token("wide", "read", "--read-config", "shop.", "--read-config", "rotated."))
-        cluster.ctl("token", "revoke", "narrow")
         eventually(lambda: watch.values, {"rotated.limit": 5}, LIMIT)
+
+        # As after a revocation, the watch keeps its values, and keeps saying that they may be old.
+        file.write_text(cluster.token("narrow-again", "read", "--read-config", "shop."))
+        cluster.ctl("token", "revoke", "wide")
+        errors = set()
+        eventually(lambda: "does not cover" in str(watch.error) and (errors.add(watch.error) or len(errors) > 2))
+        assert [update.values for update in updates] == [watch.values] == [{"rotated.limit": 5}]
 
 
 @pytest.mark.parametrize(

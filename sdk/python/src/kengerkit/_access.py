@@ -1,21 +1,13 @@
-"""Says when a token does not cover a configuration key, which then reads as missing.
+"""The configuration keys that a token may read. A member omits all others, which must not read as missing."""
 
-An exception would be clearer, but would crash services that have been running with their defaults.
-"""
-
-import logging
-from typing import NamedTuple, Optional
+from http import HTTPStatus
+from typing import Any, NamedTuple, Optional
 
 from ._feed import Json
-
-log = logging.getLogger("kengerkit")
+from .exceptions import KengerKitError
 
 #: No prefix covers this key.
 API_TOKENS = "api_tokens"
-#: Maximum number of different messages in one process. A program may build its keys from requests.
-MESSAGES_MAX = 100
-
-_logged: dict[str, object] = {}
 
 
 class Access(NamedTuple):
@@ -31,29 +23,37 @@ class Access(NamedTuple):
     def covers(self, key: str) -> bool:
         return self.prefixes is None or (str(key).startswith(self.prefixes) and key != API_TOKENS)
 
-    def explain(self, key: str) -> str:
-        return f"the token does not cover the configuration key {key!r}; it may read only {self._names()}"
-
     def check_key(self, key: str) -> None:
         if not self.covers(key):
-            _log_once(logging.WARNING, f"{self.explain(key)}, so the key reads as missing")
+            raise self._denial(f"the configuration key {key!r}")
 
-    def check_watch(self, prefix: str) -> None:
-        if self.covers(prefix):
-            return
-        if prefix:
-            keys = f"all configuration keys that start with {prefix!r}"
-            _log_once(logging.WARNING, f"the token does not cover {keys}; it may watch only {self._names()}")
-        else:
-            # This is how a program follows all of its own keys.
-            _log_once(logging.INFO, f"the token may watch only the configuration keys {self._names()}")
+    def check_prefix(self, prefix: str) -> None:
+        """Raises unless the token covers at least some of the keys that start with it."""
+        if not (self.covers(prefix) or any(granted.startswith(prefix) for granted in self.prefixes or ())):
+            raise self._denial(f"any configuration key that starts with {prefix!r}")
 
-    def _names(self) -> str:
-        return ", ".join(f"{prefix}*" for prefix in self.prefixes or ())
+    def _denial(self, keys: str) -> KengerKitError:
+        """Returns the error with which the registry rejects a token that lacks a right."""
+        granted = ", ".join(f"{prefix}*" for prefix in self.prefixes or ())
+        message = f"the token does not cover {keys}; it may read only {granted}"
+        return KengerKitError(message, HTTPStatus.FORBIDDEN.value, error="permission_denied")
 
 
-def _log_once(level: int, message: str) -> None:
-    # `setdefault` is atomic. A lock could be held during a fork.
-    claim = object()
-    if len(_logged) < MESSAGES_MAX and _logged.setdefault(message, claim) is claim:
-        log.log(level, "%s", message)
+class CoveredValues(dict[str, Any]):
+    """The values of a watch whose token covers only a part of its prefix. A lookup of any other key raises."""
+
+    def __init__(self, values: dict[str, Any], access: Access) -> None:
+        super().__init__(values)
+        self._access = access
+
+    def __missing__(self, key: str) -> Any:
+        self._access.check_key(key)
+        raise KeyError(key)
+
+    def __contains__(self, key: Any) -> bool:
+        self._access.check_key(key)
+        return super().__contains__(key)
+
+    def get(self, key: str, default: Any = None) -> Any:
+        self._access.check_key(key)
+        return super().get(key, default)

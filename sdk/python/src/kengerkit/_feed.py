@@ -10,9 +10,9 @@ import requests
 
 from . import _handover
 from ._children import never_close
-from ._failures import is_timeout
+from ._failures import is_denial, is_timeout
 from ._session import socket_of
-from .exceptions import ServerError
+from .exceptions import KengerKitError, ServerError
 from .http import KEEPALIVE_HEADER, HttpClient
 
 Json = dict[str, Any]
@@ -83,6 +83,11 @@ class Feed:
             except requests.RequestException as error:
                 # Only a second event shows progress, because the first one may be just a bookmark.
                 self._stalls = self._stalls + 1 if index == 0 and is_timeout(error) else 0
+                raise
+            except KengerKitError as error:
+                if is_denial(error):
+                    # `receive` has rejected a snapshot, so there is nothing to resume from.
+                    self._revision = None
                 raise
             except (ValueError, LookupError, TypeError, AttributeError) as error:
                 # Resuming would bring the same event again, or skip it.

@@ -40,7 +40,7 @@ class ConfigClient:
     def get(self, key: str) -> Optional[Any]:
         """Returns the value of the key, or None if it does not exist.
 
-        A key that the token does not cover reads as missing, too. That is logged once.
+        Raises KengerKitError with the code 403 if the token does not cover the key.
         """
         detail = self.get_detail(key)
         return detail.get("value") if detail else None
@@ -107,7 +107,10 @@ class ConfigClient:
         return answer.get("data") or {}
 
     def search(self, key: str, page: int = 1, page_size: int = 10) -> dict[str, Any]:
-        """Returns one page of the entries whose key contains `key`, as `list` does."""
+        """Returns one page of the entries whose key contains `key`, as `list` does.
+
+        Raises as `get` does if there is none, and the token does not cover that key.
+        """
         params = {"key": key, "page": page, "page_size": page_size}
         found: dict[str, Any] = self._http.get("/api/config/search", params=params).get("data") or {}
         if key and not found.get("total"):
@@ -166,12 +169,9 @@ class ConfigClient:
 
     def _by_key(self, key: str) -> dict[str, Any]:
         detail = self.get_detail(key)
-        if detail is not None:
-            return detail
-
-        access = Access.of(self.search(key, page_size=1))
-        missing = f"there is no configuration with the key {key!r}"
-        raise ValidationError(missing if access.covers(key) else access.explain(key))
+        if detail is None:
+            raise ValidationError(f"there is no configuration with the key {key!r}")
+        return detail
 
     def _change(self, action: str, body: dict[str, Any]) -> dict[str, Any]:
         if "value" in body:

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any, Callable, NamedTuple, Optional
 
-from ._access import Access
+from ._access import Access, CoveredValues
 from ._cache import Cache
 from ._feed import Feed, Json
 from ._snapshot import Subject
@@ -39,23 +39,26 @@ class ConfigWatch(Watch[_State, ConfigUpdate]):
         *,
         cache: Optional[Cache] = None,
     ) -> None:
+        self._prefix = prefix
         feed = Feed(http, "/api/config/watch", {})
         subject = Subject("the configuration", f"config {prefix}", partial(_apply, prefix), _to_rows, _from_rows)
-        super().__init__(subject, feed, cache, http.timeout, _compare, on_change)
+        super().__init__(subject, feed, cache, http.timeout, partial(_compare, prefix), on_change)
 
     @property
     def values(self) -> dict[str, Any]:
         """All watched keys with their values. If the first state is late, the saved ones or none."""
         state = self._follower.state
-        return _values(state.texts) if state else {}
+        return _values(self._prefix, state) if state else {}
 
     def get(self, key: str, default: Any = None) -> Any:
         """Returns the value of a key, or `default` if it is missing or nothing is loaded or saved yet.
 
-        A key that the token does not cover reads as missing, too. That is logged once.
+        Raises ValueError for a key without the watch's prefix, and KengerKitError if the token does not cover it.
 
         Only a view's first read in each process may block, to avoid a saved or inherited state.
         """
+        if not key.startswith(self._prefix):
+            raise ValueError(f"the watch has only the keys that start with {self._prefix!r}, and {key!r} does not")
         if (state := self._follower.state) is None:
             return default
         if (text := state.texts.get(key)) is not None:
@@ -69,7 +72,7 @@ def _apply(prefix: str, previous: Optional[_State], event: Json) -> _State:
     if previous is None:
         changes = [{"type": "config_put", "entry": entry} for entry in changes]
         previous = _State({}, Access.of(event))
-        previous.access.check_watch(prefix)
+        previous.access.check_prefix(prefix)
 
     texts = dict(previous.texts)
     for change in changes:
@@ -90,12 +93,13 @@ def _from_rows(rows: Iterator[Any]) -> _State:
     return _State(dict(rows), Access(None if prefixes is None else tuple(prefixes)))
 
 
-def _compare(previous: Optional[_State], state: _State) -> Optional[ConfigUpdate]:
+def _compare(prefix: str, previous: Optional[_State], state: _State) -> Optional[ConfigUpdate]:
     if previous and previous.texts == state.texts:
         return None
     changed = frozenset(key for key, _ in (previous.texts if previous else {}).items() ^ state.texts.items())
-    return ConfigUpdate(_values(state.texts), changed)
+    return ConfigUpdate(_values(prefix, state), changed)
 
 
-def _values(texts: _Texts) -> dict[str, Any]:
-    return {key: json.loads(text) for key, text in texts.items()}
+def _values(prefix: str, state: _State) -> dict[str, Any]:
+    values = {key: json.loads(text) for key, text in state.texts.items()}
+    return values if state.access.covers(prefix) else CoveredValues(values, state.access)
