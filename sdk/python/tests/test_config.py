@@ -69,18 +69,14 @@ def test_an_entry_keeps_a_type_that_the_value_fits(config, key, value_type, valu
 @pytest.mark.parametrize(
     ("value_type", "arguments", "expected"),
     [
-        (None, [False], "false"),
+        (None, [False, "str"], "false"),
         (None, [5], "5"),
         ("str", [5], "5"),
-        ("bool", ["false"], "false"),
         ("int", ["5"], "5"),
         ("json", ["text"], "text"),
-        ("bool", [0], "0"),
-        ("int", [True], "true"),
         ("int", [2.5], "2.5"),
         ("int", [2**63], str(2**63)),
         ("int", [None], "1"),
-        ("float", [True], "true"),
         ("float", [2**53 + 1], str(2**53 + 1)),
         ("bool", [False, "str"], "false"),
     ],
@@ -90,6 +86,44 @@ def test_any_other_value_becomes_a_string_as_in_0_2_1(config, key, value_type, a
         config.set(key, FIRST_VALUES[value_type], value_type)
     config.set_or_update(key, *arguments)
     assert stored(config, key) == ("str", repr(expected))
+
+
+@pytest.mark.parametrize("write", ["set", "set_or_update"])
+@pytest.mark.parametrize("value", [False, True])
+def test_the_bool_of_a_new_key_is_a_bool(config, key, write, value):
+    getattr(config, write)(key, value)
+    assert stored(config, key) == ("bool", repr(value))
+
+
+@pytest.mark.parametrize(
+    ("value_type", "value"),
+    [
+        *[("bool", value) for value in (0, 1, 0.0, None, "false", "", [])],
+        ("str", False),
+        ("int", False),
+        ("float", True),
+    ],
+)
+def test_no_entry_changes_from_or_to_a_bool_unless_the_type_is_named(config, key, value_type, value):
+    config.set(key, FIRST_VALUES[value_type], value_type)
+    with pytest.raises(ValidationError, match=f"has the type {value_type}.*value_type"):
+        config.set_or_update(key, value)
+    assert config.get(key) == FIRST_VALUES[value_type]
+
+    config.set_or_update(key, False, "bool")
+    assert config.get(key) is False
+
+
+def test_an_update_does_not_turn_a_bool_into_a_string(config, key):
+    entry = config.set(key, "text")
+    for update, name in (config.update, entry["id"]), (config.update_by_key, key):
+        with pytest.raises(ValidationError, match="has the type str"):
+            update(name, False)
+        assert update(name, False, "str")["value"] == "false"
+
+    config.update_by_key(key, True, "bool")
+    assert config.update(entry["id"], False)["value"] is False
+    assert config.update_by_key(key, "true")["value"] is True
 
 
 def test_a_named_type_replaces_the_stored_one(config, key):
@@ -120,10 +154,10 @@ def interrupt(config, interruptions):
 @pytest.mark.parametrize(
     ("before", "meanwhile", "expected"),
     [
-        ("str", "bool", ("bool", "False")),
+        ("json", "bool", ("bool", "False")),
         ("bool", "json", ("json", "False")),
         (None, "bool", ("bool", "False")),
-        ("bool", None, ("str", "'false'")),
+        ("json", None, ("bool", "False")),
     ],
 )
 def test_the_type_is_that_after_a_concurrent_change(cluster, config, key, before, meanwhile, expected):

@@ -59,8 +59,15 @@ class ConfigClient:
         Access.of(found).check_key(key)
         return None
 
-    def set(self, key: str, value: Any, value_type: str = "str", description: Optional[str] = None) -> dict[str, Any]:
-        """Adds a key and returns its entry. Raises ValidationError if the key exists."""
+    def set(
+        self, key: str, value: Any, value_type: str = _UNNAMED_TYPE, description: Optional[str] = None
+    ) -> dict[str, Any]:
+        """Adds a key and returns its entry. Raises ValidationError if the key exists.
+
+        Without `value_type`, a bool is a `bool`, and any other value a `str`.
+        """
+        if value_type is _UNNAMED_TYPE and isinstance(value, bool):
+            value_type = "bool"
         body = {"key": key, "value": value, "value_type": value_type}
         if description is not None:
             body["description"] = description
@@ -123,7 +130,7 @@ class ConfigClient:
         """Adds the key, or changes it if it exists. Returns its entry.
 
         Without `value_type`, an entry keeps its type if the value is no string and fits that type. Otherwise the type
-        is `str`.
+        is as for `set`. Raises ValidationError if that would change the type from or to `bool`.
         """
         for _ in range(RESTARTS_MAX):
             try:
@@ -144,6 +151,8 @@ class ConfigClient:
         detail = self.get_detail(key)
         if detail is None:
             return self.set(key, value, value_type, description)
+        if value_type is _UNNAMED_TYPE:
+            _check_bool(detail, value)
         if value_type is not _UNNAMED_TYPE or isinstance(value, str):
             return self.update(detail["id"], value, value_type, description)
 
@@ -202,14 +211,26 @@ def _wide_integer(value: Any) -> Optional[int]:
 
 
 def _depends_on_type(value: Any) -> bool:
-    """Returns whether this is an integer that only some types hold exactly."""
-    return isinstance(value, int) and abs(value) > 2**sys.float_info.mant_dig
+    """Returns whether this is a bool or an integer that only some types hold exactly."""
+    return isinstance(value, bool) or (isinstance(value, int) and abs(value) > 2**sys.float_info.mant_dig)
 
 
 def _type_to_keep(entry: dict[str, Any], value: Any) -> Optional[str]:
+    _check_bool(entry, value)
     if entry.get("value_type") == "float" and not _fits(value, "float"):
         raise _inexact(value, "has too many digits for the entry's type float")
     return entry.get("value_type")
+
+
+def _check_bool(entry: dict[str, Any], value: Any) -> None:
+    """As a string, `False` or `0` would be true."""
+    value_type = entry.get("value_type")
+    if value_type and (value_type == "bool" or isinstance(value, bool)) and not _fits(value, value_type):
+        message = (
+            f"the entry {entry['key']!r} has the type {value_type}, which does not hold a value of the type "
+            f"{type(value).__name__}; convert the value, or name the entry's new type with value_type"
+        )
+        raise ValidationError(message, 400, error="invalid_argument")
 
 
 def _inexact(integer: int, why: str) -> ValidationError:
