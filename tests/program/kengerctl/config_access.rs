@@ -3,6 +3,7 @@
 use std::fs;
 
 use kenger_sdk::{Client, ConfigQuery, WatchEvent, WatchOptions};
+use kenger_types::ErrorCode;
 use tempfile::NamedTempFile;
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -84,23 +85,32 @@ fn capture_log() -> (NamedTempFile, impl Drop) {
 }
 
 #[tokio::test]
-async fn the_sdk_logs_once_that_the_token_does_not_cover_a_key() {
+async fn a_lookup_of_the_sdk_fails_if_the_token_does_not_cover_the_key() {
     let cluster = cluster().await;
     let shop = token(&cluster, "shop", "--read-config shop.").await;
     let client = Client::builder().endpoints(cluster.endpoints()).token(shop).build().unwrap();
-    let (log, _guard) = capture_log();
+    let lookup = async |key: &str| client.config_entry(&key.parse().unwrap()).await;
+    let search = async |text: &str| {
+        let query = ConfigQuery { key: Some(text.to_owned()), ..ConfigQuery::default() };
+        client.config(&query).await.map(|answer| answer.data.total)
+    };
 
-    for key in ["common.limit", "common.other", "limit", "shop.other", "shop.limit"].repeat(2) {
-        let entry = client.clone().config_entry(&key.parse().unwrap()).await.unwrap();
-        assert_eq!(entry.is_some(), key == "shop.limit", "{key}");
-    }
-    for text in ["vault.", "vault.", "op.lim", ""] {
-        client.config(&ConfigQuery { key: Some(text.to_owned()), ..ConfigQuery::default() }).await.unwrap();
+    let errors = [
+        lookup("common.limit").await.unwrap_err(),
+        lookup("common.other").await.unwrap_err(),
+        lookup("limit").await.unwrap_err(),
+        search("common.").await.unwrap_err(),
+    ];
+    for error in errors {
+        assert_eq!(error.code(), Some(ErrorCode::PermissionDenied), "{error}");
+        assert!(error.to_string().contains(NOT_COVERED) && !error.is_retryable(), "{error}");
     }
 
-    let log = fs::read_to_string(log).unwrap();
-    let keys = log.lines().filter(|line| line.contains(NOT_COVERED)).filter_map(|it| it.split('"').nth(1));
-    assert_eq!(Vec::from_iter(keys), ["common.limit", "common.other", "limit", "vault."], "{log}");
+    assert!(lookup("shop.limit").await.unwrap().is_some());
+    assert!(lookup("shop.other").await.unwrap().is_none());
+    for (text, total) in [("op.lim", 1), ("", 1), ("shop.other", 0)] {
+        assert_eq!(search(text).await.unwrap(), total, "{text}");
+    }
 }
 
 #[tokio::test]

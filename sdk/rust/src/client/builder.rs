@@ -8,7 +8,6 @@ use std::time::Duration;
 use kenger_types::Invalid;
 use kenger_types::trust::Pin;
 
-use super::config::WarnedKeys;
 use super::endpoints::Endpoints;
 use super::{Client, Inner, members};
 use crate::transport::{AnyTransport, PoolOptions, Transport};
@@ -172,7 +171,7 @@ impl ClientBuilder {
 
         let endpoints = endpoints.into_iter().map(|endpoint| endpoint.with_https(transport.uses_tls()));
         let endpoints = Endpoints::new(endpoints);
-        let inner = Inner { transport, endpoints, timeout: self.timeout, warned_keys: WarnedKeys::default() };
+        let inner = Inner { transport, endpoints, timeout: self.timeout };
         let client = Client {
             inner: Arc::new(inner),
             attempt_timeout: self.attempt_timeout,

@@ -1,34 +1,13 @@
 //! Calls about the configuration. [`WatchOptions::config`](crate::WatchOptions::config) follows its changes.
 
-use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
-
 use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigPage, ConfigPageExtension, ConfigUpdate, path};
 use kenger_types::config::ConfigEntry;
-use kenger_types::{ConfigKey, Extended};
+use kenger_types::{ApiError, ConfigKey, ErrorCode, Extended};
 use serde::de::IgnoredAny;
 
 use super::call::{Call, Repeat};
 use super::{Answer, Client, Consistency};
-use crate::Error;
-
-/// Maximum number of keys that one client warns about. A program may build its keys from requests.
-const WARNED_KEYS_MAX: usize = 100;
-
-/// The keys of which a client has logged that its token does not cover them.
-#[derive(Default)]
-pub(super) struct WarnedKeys(Mutex<BTreeSet<String>>);
-
-impl WarnedKeys {
-    /// An error would be clearer, but would stop services that have been running with their defaults.
-    fn check(&self, key: &str, page: &ConfigPageExtension) {
-        let Some(text) = page.readable_prefixes.as_ref().and_then(|it| it.explain(key)) else { return };
-        let mut keys = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if keys.len() < WARNED_KEYS_MAX && keys.insert(key.to_owned()) {
-            tracing::warn!("{text}, so the key reads as missing");
-        }
-    }
-}
+use crate::{Endpoint, Error};
 
 /// The parameters of [`Client::config`]. By default it returns the first ten entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,20 +24,20 @@ pub struct ConfigQuery {
 }
 
 impl Client {
-    /// Lists the configuration entries that the token may read, sorted by key. If a search finds none, and the token does not
-    /// cover its text as a key, that is logged once.
+    /// Lists the configuration entries that the token may read, sorted by key.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`Error`]. If a search finds no entry, and the token does not cover its text as a key, the code is
+    /// [`PermissionDenied`](ErrorCode::PermissionDenied).
     pub async fn config(&self, query: &ConfigQuery) -> Result<Answer<ConfigPage>, Error> {
         let Answer { data, endpoint, revision, leader_lag } = self.config_extended(query).await?;
         if let Some(text) = query.key.as_ref().filter(|text| !text.is_empty() && data.total == 0) {
-            self.inner.warned_keys.check(text, &data.extension);
+            check_covered(text, &data.extension, &endpoint)?;
         }
         Ok(Answer { data: data.inner, endpoint, revision, leader_lag })
     }
 
-    /// As [`Client::config`], but returns the keys that the token covers instead of logging anything.
+    /// As [`Client::config`], but returns the keys that the token covers instead of checking them.
     ///
     /// # Errors
     /// See [`Error`].
@@ -74,11 +53,10 @@ impl Client {
         self.call(&call).await
     }
 
-    /// Returns the configuration entry with this key; `None` if it does not exist. A key that the token does not cover reads as
-    /// missing, too. That is logged once.
+    /// Returns the configuration entry with this key; `None` if it does not exist.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`Error`]. If the token does not cover the key, the code is [`PermissionDenied`](ErrorCode::PermissionDenied).
     pub async fn config_entry(&self, key: &ConfigKey) -> Result<Option<ConfigEntry>, Error> {
         Ok(self.config_entry_with(key, Consistency::Linearizable).await?.data)
     }
@@ -95,7 +73,7 @@ impl Client {
         // A search returns the entry with exactly this key first.
         let query = ConfigQuery { key: Some(key.to_string()), page: None, page_size: Some(1), consistency };
         let Answer { data, endpoint, revision, leader_lag } = self.config_extended(&query).await?;
-        self.inner.warned_keys.check(key.as_str(), &data.extension);
+        check_covered(key.as_str(), &data.extension, &endpoint)?;
 
         let data = data.inner.items.into_iter().next().filter(|entry| entry.key == *key);
         Ok(Answer { data, endpoint, revision, leader_lag })
@@ -105,7 +83,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`]. If there is an entry with the key, its code is
-    /// [`ConfigExists`](kenger_types::ErrorCode::ConfigExists).
+    /// [`ConfigExists`](ErrorCode::ConfigExists).
     pub async fn add_config(&self, body: &ConfigAdd) -> Result<ConfigEntry, Error> {
         Ok(self.call(&Call::post(path::CONFIG_ADD, body, Repeat::Never)?).await?.data)
     }
@@ -124,5 +102,15 @@ impl Client {
     /// See [`Error`].
     pub async fn delete_config(&self, body: &ConfigDelete) -> Result<(), Error> {
         self.call::<IgnoredAny>(&Call::post(path::CONFIG_DELETE, body, Repeat::Never)?).await.map(drop)
+    }
+}
+
+/// A member omits the keys that the token does not cover, which would otherwise read as missing.
+fn check_covered(key: &str, page: &ConfigPageExtension, endpoint: &Endpoint) -> Result<(), Error> {
+    match page.readable_prefixes.as_ref().and_then(|prefixes| prefixes.explain(key)) {
+        Some(text) => {
+            Err(Error::refused(endpoint.clone(), ApiError::new(ErrorCode::PermissionDenied, text), None))
+        }
+        None => Ok(()),
     }
 }

@@ -64,7 +64,6 @@ struct Inner {
     transport: AnyTransport,
     endpoints: endpoints::Endpoints,
     timeout: Duration,
-    warned_keys: config::WarnedKeys,
 }
 
 impl Client {
