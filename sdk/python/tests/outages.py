@@ -6,6 +6,7 @@ import os
 import signal
 import sys
 import time
+from pathlib import Path
 
 import requests
 from conftest import LIMIT, SERVICES, TOKEN, free_port
@@ -51,6 +52,17 @@ def saved(directory):
     return [path for path in directory.rglob("view-*") if not path.suffix]
 
 
+def in_memory(cluster, token=TOKEN, urls=None):
+    """Returns a function that lists the states which this token's watches have saved in /dev/shm.
+
+    Their files are deleted with the cluster.
+    """
+    folder = Path(f"/dev/shm/kengerkit-{os.getuid()}")
+    pattern = KengerClient(urls or cluster.urls, token)._cache.scope() + "*"
+    cluster.callback(lambda: [path.unlink(missing_ok=True) for path in folder.glob(pattern)])
+    return lambda: [path for path in folder.glob(pattern) if not path.suffix]
+
+
 def assert_new_workers_serve(cluster, command, outage, traits=""):
     """`command` runs `services/reader.py`, and replaces its workers after a few requests."""
     address = f"127.0.0.1:{free_port()}"
@@ -93,6 +105,7 @@ def assert_new_workers_serve(cluster, command, outage, traits=""):
         eventually(have_served)
 
     store(cluster, 1111)
+    configuration = in_memory(cluster, environment["KENGER_TOKEN"])
     server = cluster.spawn("server", *program, *arguments, cwd=SERVICES, env=environment)
     cluster.callback(lambda: print((cluster.directory / "server.log").read_text()))
     eventually(lambda: ask()[1:], [1111, 1111])
@@ -101,7 +114,8 @@ def assert_new_workers_serve(cluster, command, outage, traits=""):
     store(cluster, 2222)
     eventually(lambda: ask()[1:], [2222, 2222])
     if not environment["KENGER_CACHE_DIR"]:
-        eventually(lambda: [b"2222" in path.read_bytes() for path in saved(cluster.directory)], [True, True])
+        for files in configuration, lambda: saved(cluster.directory):
+            eventually(lambda files=files: [b"2222" in path.read_bytes() for path in files()], [True])
 
     with failing(cluster, *OUTAGES[outage]):
         if "reload" in traits:

@@ -1,6 +1,7 @@
 """The files in which views save their state."""
 
 import contextlib
+import json
 import os
 import resource
 import shutil
@@ -13,7 +14,7 @@ import time
 import pytest
 from conftest import LIMIT, TOKEN, error
 from launcher import Cluster, eventually
-from outages import saved, store
+from outages import in_memory, saved, store
 
 from kengerkit import AuthenticationError, KengerClient, KengerKitError, _cache_file, _saver
 from kengerkit._cache import Cache
@@ -23,6 +24,7 @@ DAY = 86_400
 STORED = {"shop.port": 1}
 NUMBERS = Subject("numbers", "numbers", None, iter, list)
 SCRIPT = "from kengerkit import KengerClient; print(KengerClient.from_env().config.watch('shop.').wait().values)"
+NODES = "print(kengerkit.KengerClient.from_env().discover('payments').wait().pick().port)"
 
 
 @pytest.fixture
@@ -32,10 +34,10 @@ def member(tmp_path):
         yield cluster
 
 
-def run_script(urls, token=TOKEN, **options):
+def run_script(urls, token=TOKEN, script=SCRIPT, **options):
     """Runs a program that exits as soon as it has the state."""
     env = {**os.environ, "KENGER_ENDPOINTS": ",".join(urls), "KENGER_TOKEN": token}
-    command = [sys.executable, "-B", "-c", f"import kengerkit; kengerkit._saver.EXIT_TIMEOUT = {LIMIT}; {SCRIPT}"]
+    command = [sys.executable, "-B", "-c", f"import kengerkit; kengerkit._saver.EXIT_TIMEOUT = {LIMIT}; {script}"]
     result = subprocess.run(command, env=env, capture_output=True, text=True, timeout=LIMIT, check=True, **options)
     return result.stdout + result.stderr
 
@@ -215,7 +217,7 @@ from kengerkit import KengerClient, ServiceRegistry
 {before}
 for _ in range(2):
     client = KengerClient.from_env()
-    print(client.config.watch("shop.").wait().values)
+    print(client.discover("payments").wait().pick().port)
 ServiceRegistry(client, "web", 1, "127.0.0.1", drain_timeout=0).start()
 """
 
@@ -227,7 +229,7 @@ def test_without_a_temporary_directory_only_the_workers_table_is_in_the_working_
     command = [sys.executable, "-c", READ_ONLY.format(before=before)]
     result = subprocess.run(command, cwd=directory, env=env, capture_output=True, text=True, timeout=LIMIT)
 
-    assert result.stdout == f"{STORED}\n" * 2
+    assert result.stdout == "1\n" * 2
     (warning,) = result.stderr.splitlines()
     assert "no temporary directory is writable" in warning
     (table,) = directory.glob("kengerkit-*/*")
@@ -237,8 +239,70 @@ def test_without_a_temporary_directory_only_the_workers_table_is_in_the_working_
 def test_a_working_directory_that_is_the_temporary_one_gets_the_state(member, tmp_path, monkeypatch):
     monkeypatch.setenv("KENGER_CACHE_DIR", "")
     monkeypatch.setenv("TMPDIR", str(tmp_path))
-    assert run_script(member.urls, cwd=tmp_path) == f"{STORED}\n"
+    assert run_script(member.urls, script=NODES, cwd=tmp_path) == "1\n"
     assert saved(tmp_path)
+
+
+@pytest.fixture
+def disk(tmp_path, monkeypatch):
+    """Default settings, with the temporary directory and systemd's cache directory below the result."""
+    monkeypatch.delenv("KENGER_CACHE_DIR")
+    for name in "TMPDIR", "CACHE_DIRECTORY":
+        (tmp_path / "disk" / name).mkdir(parents=True)
+        monkeypatch.setenv(name, str(tmp_path / "disk" / name))
+    return tmp_path / "disk"
+
+
+@pytest.mark.parametrize("setting", ["", "true"])
+@pytest.mark.parametrize("has_systemd", [False, True])
+def test_by_default_the_configuration_is_saved_only_in_memory(member, disk, monkeypatch, has_systemd, setting):
+    monkeypatch.setenv("KENGER_CACHE_DIR", setting)
+    if not has_systemd:
+        monkeypatch.delenv("CACHE_DIRECTORY")
+    files = in_memory(member)
+    assert run_script(member.urls) + run_script(member.urls, script=NODES) == f"{STORED}\n1\n"
+
+    (configuration,) = files()
+    assert configuration.stat().st_mode & 0o777 == 0o600
+    (nodes,) = saved(disk)
+    assert nodes.parents[1].name == ("CACHE_DIRECTORY" if has_systemd else "TMPDIR")
+    assert "shop.port" not in nodes.read_text()
+
+    member.kill_member(0)
+    assert fallback(member.urls) == STORED
+
+
+def test_without_a_file_system_in_memory_the_configuration_is_not_saved(member, disk):
+    script = f"kengerkit._cache.MEMORY = kengerkit._cache.Path({str(disk)!r}); {SCRIPT}"
+    values, warning = run_script(member.urls, script=script).splitlines()
+    assert values == str(STORED)
+    assert warning.startswith("cannot save the configuration") and "KENGER_CACHE_DIR" in warning
+    assert saved(disk) == []
+
+
+@pytest.mark.parametrize("setting", ["", "off", "elsewhere"])
+def test_the_configuration_that_release_0_12_has_saved_on_disk_is_deleted(member, disk, monkeypatch, setting):
+    def write(directory, name, first_row):
+        file = disk / directory / f"kengerkit-{os.getuid()}" / name
+        file.parent.mkdir(0o700, parents=True, exist_ok=True)
+        header = {"format": 1, "name": name, "cluster": "ours", "revision": 1, "written_at": 0}
+        file.write_text(f"{json.dumps(header)}\n{json.dumps([first_row, ['shop.password', 'hunter2']])}\n0")
+        return file
+
+    in_memory(member)
+    with monkeypatch.context() as patch:
+        patch.setenv("KENGER_CACHE_DIR", os.environ["TMPDIR"])
+        run_script(member.urls)
+    kept = [*saved(disk), write("TMPDIR", "view-nodes", {"name": "payments"}), write("elsewhere", "view-named", None)]
+    old = [
+        write("TMPDIR", "view-a", None),
+        write("TMPDIR", "view-b.new", []),
+        write("CACHE_DIRECTORY", "view-c", ["a"]),
+    ]
+
+    monkeypatch.setenv("KENGER_CACHE_DIR", setting)
+    assert run_script(member.urls, cwd=disk) == f"{STORED}\n"
+    assert [path.exists() for path in kept + old] == [True] * 3 + [False] * 3
 
 
 def test_a_disk_that_hangs_delays_no_wait_read_or_update(member, monkeypatch):

@@ -11,6 +11,7 @@ import textwrap
 import pytest
 from conftest import LIMIT, SERVICES, TOKEN, FakeRegistry, free_port
 from launcher import Cluster
+from outages import in_memory
 
 PRELUDE = """
 import gc, itertools, multiprocessing, os, signal, socket, subprocess, threading, time
@@ -150,6 +151,7 @@ def test_our_threads_take_no_lock_of_an_import_or_of_tempfile(cluster, monkeypat
     monkeypatch.delenv("KENGER_CACHE_DIR")
     monkeypatch.setenv("TMPDIR", str(cluster.directory))
     token = cluster.token("forks", "admin") if is_pinned else TOKEN
+    in_memory(cluster, token, ["localhost:1", cluster.urls[0]])
     code = f"""
         import sys, tempfile
         used = set()

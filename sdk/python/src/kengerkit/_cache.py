@@ -12,6 +12,7 @@ from typing import Callable, Optional
 
 from ._credentials import FilePath
 from ._files import is_last_resort, private_folder, temporary_directory
+from ._leftovers import delete_secrets_on_disk
 from ._settings import trim, variable
 
 log = logging.getLogger("kengerkit")
@@ -26,6 +27,8 @@ AGE_MAX = 86_400
 OUTAGE_KNOWN_FOR = 30
 #: The SDK's other files in the folder have other names.
 PREFIX = "view-"
+#: A file system in memory. It outlives a process, but neither its container nor a reboot.
+MEMORY = Path("/dev/shm")
 
 #: The time of each scope's outage file. It also works without a usable folder.
 _outages: dict[str, float] = {}
@@ -36,32 +39,46 @@ _vain_read_at: dict[str, float] = {}
 
 
 class Cache:
-    """`identify` describes the registry and the credentials, which may change with each call."""
+    """`identify` describes the registry and the credentials, which may change with each call.
 
-    def __init__(self, identify: Callable[[], str], directory: Optional[FilePath] = None) -> None:
+    With `has_secrets`, the files reach a disk only in a folder that the user has named.
+    """
+
+    def __init__(
+        self, identify: Callable[[], str], directory: Optional[FilePath] = None, *, has_secrets: bool = False
+    ) -> None:
+        settings = ("" if directory is None else trim(os.fspath(directory)), variable("KENGER_CACHE_DIR"))
+        chosen = next((setting for setting in settings if setting and _word(setting) not in ON_WORDS), "")
         # systemd separates several directories by colons.
         of_systemd = (variable("CACHE_DIRECTORY") or "").partition(":")[0]
-        settings = ("" if directory is None else trim(os.fspath(directory)), variable("KENGER_CACHE_DIR"), of_systemd)
-        chosen = next((setting for setting in settings if setting and _word(setting) not in ON_WORDS), "")
 
         self._identify = identify
+        self._has_secrets = has_secrets
         #: On Windows, the mode of a file does not make it private.
         self.is_on = _word(chosen) not in OFF_WORDS and os.name == "posix"
-        # Daemons change their working directory.
-        self._parent = Path(os.path.expanduser(chosen)).absolute() if chosen and self.is_on else None
+        self._named = _absolute(chosen) if self.is_on else None
+        self._of_systemd = _absolute(of_systemd)
+        self._parent = self._named
 
     def locate(self) -> None:
         """Called for each new view, in the program's thread. Until then, the program may still set TMPDIR."""
+        temporary = temporary_directory()
+        for directory in {self._of_systemd, temporary} - {self._named}:
+            if directory and os.name == "posix":
+                delete_secrets_on_disk(directory)
         if not self.is_on or self._parent:
             return
 
-        directory = temporary_directory()
-        # The working directory may be served, committed or copied into an image.
-        if directory is None or is_last_resort(directory):
-            self.is_on = False
-            _warn_of_no_directory()
+        if self._has_secrets:
+            # In a chroot, it may be an ordinary directory.
+            self._parent = MEMORY if os.path.ismount(MEMORY.resolve()) else None
         else:
-            self._parent = directory
+            # The working directory may be served, committed or copied into an image.
+            self._parent = self._of_systemd or (None if temporary and is_last_resort(temporary) else temporary)
+
+        if self._parent is None:
+            self.is_on = False
+            _warn_of_no_directory(self._has_secrets)
 
     def scope(self) -> str:
         """Returns the start of the names of all files for this registry and the current credentials."""
@@ -125,11 +142,17 @@ def is_expired(current_at: float) -> bool:
 
 
 @functools.cache
-def _warn_of_no_directory() -> None:
+def _warn_of_no_directory(has_secrets: bool) -> None:
+    what = "the configuration" if has_secrets else "views"
+    why = f"no file system is mounted at {MEMORY}" if has_secrets else "no temporary directory is writable"
     log.warning(
-        "cannot save views for an outage of the registry: no temporary directory is writable; "
-        "set KENGER_CACHE_DIR to a folder, or to off"
+        "cannot save %s for an outage of the registry: %s; set KENGER_CACHE_DIR to a folder, or to off", what, why
     )
+
+
+def _absolute(setting: str) -> Optional[Path]:
+    """Daemons change their working directory."""
+    return Path(os.path.expanduser(setting)).absolute() if setting else None
 
 
 def _word(setting: str) -> str:

@@ -71,6 +71,7 @@ def write(path: Path, subject: Subject[State], snapshot: Snapshot[State]) -> Non
     header = {
         "format": FORMAT,
         "name": path.name,
+        "subject": subject.key,
         "cluster": snapshot.cluster,
         "revision": snapshot.revision,
         "written_at": time.time(),

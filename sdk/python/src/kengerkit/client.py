@@ -28,8 +28,9 @@ class KengerClient:
 
     `reason` appears in the audit log with each configuration change of this client.
 
-    Views save their state below `cache_dir`, so that a new process can start while the registry is down. The default is
-    KENGER_CACHE_DIR, systemd's CACHE_DIRECTORY or the temporary directory. With "off", they save nothing.
+    Views save their state below `cache_dir` or KENGER_CACHE_DIR, so that a new process can start while the registry is
+    down. Otherwise, the configuration is saved in /dev/shm, and nodes in systemd's CACHE_DIRECTORY or the temporary
+    directory. With "off", views save nothing.
     """
 
     def __init__(
@@ -52,7 +53,7 @@ class KengerClient:
         if reason:
             self._http.session.headers["X-Kenger-Reason"] = quote(reason, safe="")
         self._cache = Cache(self._http._identify, cache_dir)
-        self.config = ConfigClient(self._http, cache=self._cache)
+        self.config = ConfigClient(self._http, cache=Cache(self._http._identify, cache_dir, has_secrets=True))
         self.email = EmailClient(self._http, email_token)
 
     @classmethod

@@ -143,7 +143,8 @@ class ConfigClient:
 
     def watch(self, prefix: str = "", on_change: Optional[Callable[[ConfigUpdate], object]] = None) -> ConfigWatch:
         """Follows the keys that start with `prefix` in a background thread, which also calls `on_change`."""
-        return ConfigWatch(self._http, prefix, on_change, cache=self._cache or Cache(self._http._identify))
+        cache = self._cache or Cache(self._http._identify, has_secrets=True)
+        return ConfigWatch(self._http, prefix, on_change, cache=cache)
 
     def _put(
         self, key: str, value: Any, value_type: str, description: Optional[str], *, is_conditional: bool

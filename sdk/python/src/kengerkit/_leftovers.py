@@ -1,0 +1,24 @@
+"""Releases 0.11 and 0.12 saved the configuration on disk, in a folder that nobody had named."""
+
+import contextlib
+import functools
+import json
+from pathlib import Path
+
+from ._files import folder_in, open_private
+
+#: The first row of the configuration has the token's prefixes, or null. That of a namespace is an object.
+CONFIGURATION_STARTS = (b"[[", b"[n")
+HEADER_BYTES_MAX = 4096
+
+
+@functools.cache
+def delete_secrets_on_disk(parent: Path) -> None:
+    """Deletes those files, whatever their token and prefix. The names do not tell them from those of namespaces."""
+    with contextlib.suppress(OSError):
+        for path in folder_in(parent).glob("view-*"):
+            with contextlib.suppress(OSError, ValueError, TypeError), open(path, "rb", opener=open_private) as file:
+                # Later releases name the subject. Another program may have chosen this folder for its files.
+                is_old = "subject" not in json.loads(file.readline(HEADER_BYTES_MAX))
+                if is_old and file.read(2) in CONFIGURATION_STARTS:
+                    path.unlink()
