@@ -99,7 +99,7 @@ def test_a_saved_namespace_has_all_fields_and_the_split(member, cache_folder):
     member.kill_member(0)
 
     with contextlib.closing(client.discover("payments")) as view:
-        assert view.nodes == live.nodes
+        assert view.wait(0).nodes == live.nodes
         assert {view.pick().port for _ in range(100)} == {2}
         assert view.error
 
@@ -168,10 +168,10 @@ def test_a_rejected_token_deletes_the_file(member, cache_folder, is_running):
             eventually(lambda: saved(cache_folder), [])
 
     with contextlib.closing(config.watch("shop.")) as view:
-        view.get("shop.port")
         with pytest.raises(AuthenticationError):
             view.wait()
-        assert view.values == {}
+        with pytest.raises(AuthenticationError):
+            view.get("shop.port")
     assert saved(cache_folder) == []
 
 

@@ -130,19 +130,110 @@ def test_a_child_that_reuses_descriptor_numbers_keeps_its_files(cluster: Cluster
     assert run_code(cluster.urls[cluster.leader()], code) == "new"
 
 
-def test_callbacks_continue_only_in_a_fork_that_may_serve(cluster: Cluster) -> None:
-    code = """
+@pytest.mark.parametrize(
+    "child",
+    [
+        "in_child(task)",
+        "with fork.Pool(1) as pool: pool.apply(task)",
+        "os.wait() if os.fork() else task() or os._exit(0)",
+    ],
+)
+def test_callbacks_continue_in_a_child_that_never_reads(cluster: Cluster, child: str) -> None:
+    code = f"""
         changed = threading.Event()
-        watch = client.config.watch(key, lambda update: update.values and changed.set()).wait()
-        in_child(lambda: print(threading.active_count()))
+        parent = os.getpid()
+        client.config.watch(key, lambda update: update.values and os.getpid() != parent and changed.set()).wait()
 
-        listener = socket.create_server(("127.0.0.1", 0))
-        with fork.Pool(1) as pool:
-            print(pool.apply(threading.active_count), flush=True)
+        def task():
+            client.config.set(key, "new")
+            print(changed.wait({LIMIT / 3}), flush=True)
+
         subprocess.run("true", preexec_fn=lambda: print(threading.active_count(), flush=True))
-        in_child(lambda: (client.config.set(key, "new"), print(changed.wait())))
+        {child}
     """
-    assert run_code(cluster.urls[0], code).split() == ["1", "1", "1", "True"]
+    assert run_code(cluster.urls[0], code).split() == ["1", "True"]
+
+
+def test_a_child_repeats_a_callback_that_the_fork_has_interrupted(cluster: Cluster) -> None:
+    code = f"""
+        parent = os.getpid()
+        is_inside, is_done = threading.Event(), threading.Event()
+
+        def apply(_):
+            is_inside.set()
+            time.sleep({LIMIT} if os.getpid() == parent else 0)
+            is_done.set()
+
+        client.config.watch(key, apply)
+        is_inside.wait()
+        in_child(lambda: print(is_done.wait({LIMIT / 3})))
+    """
+    assert run_code(cluster.urls[0], code) == "True"
+
+
+def test_a_callback_that_forks_is_not_repeated(cluster: Cluster) -> None:
+    code = """
+        is_done = threading.Event()
+
+        def apply(_):
+            print("called", flush=True)
+            in_child(lambda: watch.wait(allow_stale=False) and time.sleep(0.2))
+            is_done.set()
+
+        watch = client.config.watch(key, lambda update: update.values and apply(update)).wait()
+        client.config.set(key, "new")
+        is_done.wait()
+    """
+    assert run_code(cluster.urls[0], code) == "called"
+
+
+def test_a_daemon_keeps_its_files_and_its_callbacks(cluster: Cluster) -> None:
+    code = f"""
+        changed = threading.Event()
+        parent = os.getpid()
+        client.config.watch(key, lambda update: update.values and os.getpid() != parent and changed.set()).wait()
+
+        def daemon():
+            os.closerange(3, 64)
+            files = [os.open("/dev/zero", os.O_RDONLY) for _ in range(3, 64)]
+            client.config.set(key, "new")
+            print(changed.wait({LIMIT / 3}), all(os.path.samestat(os.fstat(it), os.stat("/dev/zero")) for it in files))
+
+        in_child(daemon)
+    """
+    assert run_code(cluster.urls[0], code) == "True True"
+
+
+def test_wait_async_leaves_the_loop_of_a_child_free(cluster: Cluster) -> None:
+    code = """
+        import asyncio
+        watch = client.config.watch(key).wait()
+        client.config.set(key, "new")
+        has_run = threading.Event()
+        getaddrinfo = socket.getaddrinfo
+
+        async def main():
+            socket.getaddrinfo = lambda *arguments: has_run.wait() and getaddrinfo(*arguments)
+            asyncio.get_running_loop().call_soon(has_run.set)
+            await watch.wait_async()
+            print(has_run.is_set(), watch.get(key))
+
+        in_child(lambda: asyncio.run(main()))
+    """
+    assert run_code(cluster.urls[0], code) == "True new"
+
+
+def test_a_child_keeps_the_inherited_state_if_its_token_is_revoked_or_its_view_closed(cluster: Cluster) -> None:
+    code = f"""
+        client.config.set(key, "inherited")
+        shop = KengerClient(client.base_url, "{cluster.token("revoked-parent", "admin")}")
+        watch = shop.config.watch(key).wait()
+        in_child(lambda: watch.close() or print(watch.get(key)))
+
+        client._http.post("/api/token/revoke", {{"name": "revoked-parent"}})
+        in_child(lambda: print(watch.wait().get(key), type(watch.error).__name__))
+    """
+    assert run_code(cluster.urls[0], code).split() == ["inherited", "inherited", "AuthenticationError"]
 
 
 @pytest.mark.parametrize("is_pinned", [False, True])

@@ -25,6 +25,7 @@ class Streams:
     """Stands in for the HTTP client, and gives one list of chunks to each request."""
 
     timeout = LIMIT
+    members = ()
 
     def __init__(self, *streams):
         self.streams = iter(streams)
@@ -127,7 +128,7 @@ def test_another_cluster_counts_only_if_it_replaces_ours():
 
 def test_an_unavailable_registry_is_a_timeout(registry):
     registry.answers["watch"] = error(503, "no_leader")
-    view = KengerClient([f"127.0.0.1:{free_port()}", registry.url], TOKEN).discover("web")
+    view = KengerClient([f"127.0.0.1:{free_port()}", registry.url], TOKEN, timeout=1).discover("web")
     with pytest.raises(TimeoutError, match="cannot load the namespace 'web'"):
         view.wait(0.2)
     with pytest.raises(NoNodeError, match="not loaded yet"):

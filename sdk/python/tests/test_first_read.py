@@ -1,8 +1,11 @@
-"""Programs that read a view without waiting for it, while an earlier run has saved its state."""
+"""Programs that read a view without waiting for it."""
 
 import asyncio
+import logging
 import os
+import queue
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -10,15 +13,24 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
-from conftest import LIMIT, TOKEN, error
+from conftest import LIMIT, TOKEN, error, free_port
 from launcher import Cluster, eventually
 from outages import failing, saved, store
 
-from kengerkit import KengerClient, ServerError, _fallback, _follower, _replica
+from kengerkit import (
+    AuthenticationError,
+    KengerClient,
+    NoNodeError,
+    ServerError,
+    _fallback,
+    _first_read,
+    _follower,
+    _replica,
+)
 
 JOB = f"""
 import kengerkit
-kengerkit._fallback.READ_PATIENCE = kengerkit._saver.EXIT_TIMEOUT = {LIMIT}
+kengerkit._fallback.PATIENCE = kengerkit._saver.EXIT_TIMEOUT = {LIMIT}
 client = kengerkit.KengerClient.from_env()
 print(client.config.watch("shop.").get("shop.port"), client.discover("payments").pick().port)
 """
@@ -38,12 +50,12 @@ def member(tmp_path, cache_folder):
 @pytest.fixture
 def patient(monkeypatch):
     """A read that waits in vain outlasts the test, and a busy machine causes no fallback."""
-    monkeypatch.setattr(_fallback, "READ_PATIENCE", 100 * LIMIT, raising=False)
+    monkeypatch.setattr(_first_read, "BUDGET", 100 * LIMIT)
     monkeypatch.setattr(_fallback, "PATIENCE", 100 * LIMIT)
 
 
 def watch(member, on_change=None, **options):
-    return closing(KengerClient(member.urls, TOKEN, **options).config.watch("shop.", on_change))
+    return closing(KengerClient(member.urls, TOKEN, 100 * LIMIT, **options).config.watch("shop.", on_change))
 
 
 def frozen(member):
@@ -54,14 +66,15 @@ def warnings(caplog):
     return [message for message in caplog.messages if "uses the saved state" in message]
 
 
-def test_each_run_of_a_job_gets_the_current_flag_and_node(member):
+@pytest.mark.parametrize("is_saved", [False, True])
+def test_each_run_of_a_job_gets_the_current_flag_and_node(member, monkeypatch, is_saved):
+    if not is_saved:
+        monkeypatch.setenv("KENGER_CACHE_DIR", "off")
     env = {**os.environ, "KENGER_ENDPOINTS": member.api, "KENGER_TOKEN": TOKEN}
     member.call("upstream/node/deregister", {"ns": "payments", "host": "127.0.0.1", "port": 1})
-    first_job = JOB.replace('("payments")', '("payments").wait()')
 
     for port in range(2, 6):
-        code = first_job if port == 2 else JOB
-        result = subprocess.run([sys.executable, "-c", code], env=env, capture_output=True, text=True, timeout=LIMIT)
+        result = subprocess.run([sys.executable, "-c", JOB], env=env, capture_output=True, text=True, timeout=LIMIT)
         assert (result.stdout, result.stderr) == (f"{port} {port}\n", "")
         store(member, port + 1)
         member.call("upstream/node/deregister", {"ns": "payments", "host": "127.0.0.1", "port": port})
@@ -84,7 +97,7 @@ def test_concurrent_reads_all_wait_and_no_callback_gets_the_saved_state(member, 
 
 def test_a_read_outlasts_an_election(member, registry, patient, caplog):
     registry.answers["watch"] = error(503, "no_leader")
-    config = KengerClient([*member.urls, registry.url], TOKEN).config
+    config = KengerClient([*member.urls, registry.url], TOKEN, 100 * LIMIT).config
     with config.watch("shop."):
         eventually(lambda: len(saved(member.directory)), 2)
     store(member, 3)
@@ -98,34 +111,73 @@ def test_a_read_outlasts_an_election(member, registry, patient, caplog):
     assert warnings(caplog) == []
 
 
-def test_a_read_does_not_wait_for_members_that_refuse_connections(member, patient, caplog):
+def test_a_read_outlasts_the_restart_of_the_only_member(member, patient, caplog):
     member.kill_member(0)
-    with watch(member) as view:
-        assert view.get("shop.port") == 1
-    assert len(warnings(caplog)) == 1
+    with ThreadPoolExecutor() as pool, watch(member) as view:
+        read = pool.submit(view.get, "shop.port")
+        eventually(lambda: view.error)
+        member.start()
+        assert read.result() == 2
+    assert warnings(caplog) == []
 
 
-def test_the_waits_of_several_views_do_not_add_up(member, monkeypatch):
-    with frozen(member), watch(member) as first, watch(member) as second:
-        assert first.get("shop.port") == 1
-        monkeypatch.setattr(_fallback, "READ_PATIENCE", 100 * LIMIT)
-        monkeypatch.setattr(_fallback, "PATIENCE", 100 * LIMIT)
-        assert second.get("shop.port") == 1
+READS = {
+    "get": lambda client: client.config.watch("shop.").get("shop.port", "default"),
+    "values": lambda client: client.config.watch("shop.").values,
+    "nodes": lambda client: client.discover("payments").nodes,
+    "pick": lambda client: client.discover("payments").pick(),
+}
 
 
-def test_a_read_that_was_refused_does_not_shorten_the_wait_of_a_later_view(member, monkeypatch):
+@pytest.mark.parametrize("read", READS)
+def test_a_read_without_any_state_raises(read):
+    with pytest.raises(NoNodeError if read == "pick" else TimeoutError, match="refused"):
+        READS[read](KengerClient(f"127.0.0.1:{free_port()}", TOKEN, timeout=1))
+
+
+@pytest.mark.parametrize("read", READS)
+def test_a_read_with_a_rejected_token_raises_without_waiting(registry, patient, read):
+    with pytest.raises(NoNodeError if read == "pick" else AuthenticationError, match="unauthenticated"):
+        READS[read](KengerClient(registry.url, "wrong", 100 * LIMIT))
+
+
+def test_reads_wait_once_and_the_view_keeps_trying(member, monkeypatch):
+    monkeypatch.setattr(_first_read, "BUDGET", 0.5)
     member.kill_member(0)
-    monkeypatch.setattr(_fallback, "READ_PATIENCE", 0.5)
-    with watch(member) as refused:
-        assert refused.get("shop.port") == 1
-    time.sleep(0.5)
-    member.start()
+    with watch(member, cache_dir="off") as view:
+        with pytest.raises(TimeoutError):
+            view.get("shop.port")
+        monkeypatch.setattr(_first_read, "BUDGET", 100 * LIMIT)
+        _first_read._budgets.clear()
+        with pytest.raises(TimeoutError):
+            view.get("shop.port")
 
-    with ThreadPoolExecutor() as pool, frozen(member):
-        later = member.enter_context(watch(member))
-        pool.submit(later.get, "shop.port")
-        eventually(lambda: later._replica.fallback._read_deadline)
-        assert later._replica.fallback._read_deadline >= later._replica.fallback._started_at + 0.5
+        member.start()
+        eventually(lambda: view.get("shop.port"), 2)
+
+
+def test_the_waits_of_all_views_share_one_budget(member, monkeypatch):
+    monkeypatch.setattr(_first_read, "BUDGET", 2)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        started_at = time.monotonic()
+        for token in range(10):
+            with pytest.raises(TimeoutError):
+                READS["get"](KengerClient(f"127.0.0.1:{silent.getsockname()[1]}", f"token-{token}"))
+        assert 1.8 < time.monotonic() - started_at < 10
+
+    with watch(member) as of_another_registry:
+        assert of_another_registry.get("shop.port") == 2
+
+
+def test_the_budget_is_refilled_after_a_while(monkeypatch):
+    monkeypatch.setattr(_first_read, "BUDGET", 0.2)
+    monkeypatch.setattr(_first_read, "REFILL_AFTER", 0)
+    client = KengerClient(f"127.0.0.1:{free_port()}", TOKEN)
+    for _ in range(3):
+        started_at = time.monotonic()
+        with pytest.raises(TimeoutError):
+            READS["get"](client)
+        assert time.monotonic() - started_at > 0.15
 
 
 def test_a_new_registry_at_the_same_address_is_read_although_a_view_follows_the_old_one(
@@ -154,36 +206,46 @@ def test_a_view_that_keeps_failing_notes_no_outage_while_others_connect(member, 
         assert not replica.cache.knows_outage()
 
 
-def test_reads_wait_only_once_and_then_warn(member, caplog, monkeypatch):
-    monkeypatch.setattr(_fallback, "PATIENCE", 100 * LIMIT)
-    with frozen(member), watch(member) as view:
+@pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGSTOP])
+def test_in_an_outage_reads_and_callbacks_get_the_saved_state_with_one_warning(member, caplog, monkeypatch, signum):
+    # Only the evidence of an outage may end the wait.
+    monkeypatch.setattr(_fallback, "LOOKUP_ALLOWANCE", 100 * LIMIT)
+    monkeypatch.setattr(_first_read, "BUDGET", 100 * LIMIT)
+    monkeypatch.setattr(_fallback, "PATIENCE", 0.3)
+    monkeypatch.setattr(_follower, "STALE_ROUND_TIMEOUT", 0.3)
+    updates = []
+    with failing(member, [0], signum), watch(member, updates.append) as view:
         assert view.get("shop.port") == 1
-        assert len(warnings(caplog)) == 1
-
-        monkeypatch.setattr(_follower.Follower, "_wait_for_current", None)
         assert view.values == {"shop.port": 1}
+        eventually(lambda: [update.values for update in updates], [{"shop.port": 1}])
         assert len(warnings(caplog)) == 1
 
 
-def test_a_read_in_an_event_loop_does_not_wait_but_warns(member, patient, caplog):
-    async def read():
-        return view.get("shop.port")
-
-    with frozen(member), watch(member) as view:
-        assert asyncio.run(read()) == 1
-    assert len(warnings(caplog)) == 1
-
-
-def test_a_read_in_a_known_outage_does_not_wait_but_warns(member, patient, caplog):
+def test_a_read_in_a_known_outage_waits_only_briefly(member, patient, caplog):
     KengerClient(member.urls, TOKEN)._cache.note_outage()
     with frozen(member), watch(member) as view:
         assert view.get("shop.port") == 1
     assert len(warnings(caplog)) == 1
 
 
-def test_a_read_without_a_saved_state_does_not_wait(member, patient):
-    with frozen(member), watch(member, cache_dir="off") as view:
-        assert view.get("shop.port", "default") == "default"
+@pytest.mark.parametrize("cache_dir", [None, "off"])
+def test_a_read_in_an_event_loop_waits(member, patient, cache_dir):
+    async def read():
+        with watch(member, cache_dir=cache_dir) as view:
+            return view.get("shop.port")
+
+    assert asyncio.run(read()) == 2
+
+
+def test_a_read_in_a_callback_waits(member, patient):
+    ports = queue.Queue()
+
+    def read_another(_):
+        with watch(member, cache_dir="off") as other:
+            ports.put(other.get("shop.port"))
+
+    with watch(member, read_another):
+        assert ports.get(timeout=LIMIT) == 2
 
 
 def test_a_rejected_token_ends_the_wait_without_the_saved_state(member, patient, cache_folder):
@@ -193,13 +255,33 @@ def test_a_rejected_token_ends_the_wait_without_the_saved_state(member, patient,
         eventually(lambda: len(saved(cache_folder)), 2)
     member.ctl("token", "revoke", "shop")
 
-    with closing(config.watch("shop.")) as view:
-        assert view.get("shop.port", "default") == "default"
+    with closing(config.watch("shop.")) as view, pytest.raises(AuthenticationError):
+        view.get("shop.port", "default")
 
 
-def test_a_callback_that_gets_the_saved_state_causes_the_warning(member, caplog, monkeypatch):
-    monkeypatch.setattr(_fallback, "PATIENCE", 100 * LIMIT)
-    updates = []
-    with frozen(member), watch(member, updates.append):
-        eventually(lambda: [update.values for update in updates], [{"shop.port": 1}])
-        assert len(warnings(caplog)) == 1
+@pytest.mark.parametrize("is_down", [False, True])
+def test_a_log_filter_that_reads_a_watch_does_not_wait_for_its_own_thread(member, patient, caplog, is_down):
+    views = queue.Queue()
+    seen = {}
+
+    def add_port(record):
+        # Earlier tests may have left views that still log.
+        if member.hosts[0] in record.getMessage() or record.name == "shop":
+            views.put(view := views.get(timeout=LIMIT))
+            seen.setdefault(record.name.partition(".")[0], view.get("shop.port", "default"))
+        return True
+
+    caplog.set_level(logging.DEBUG)
+    caplog.handler.addFilter(add_port)
+    if is_down:
+        member.kill_member(0)
+    try:
+        with watch(member, cache_dir="off") as view:
+            views.put(view)
+            if is_down:
+                eventually(lambda: seen.get("kengerkit"), "default")
+                member.start()
+            logging.getLogger("shop").info("starting")
+    finally:
+        caplog.handler.removeFilter(add_port)
+    assert (seen["urllib3"], seen["shop"]) == ("default", 2)

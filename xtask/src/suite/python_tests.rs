@@ -50,9 +50,10 @@ const STEPS: &[(&str, &str)] = &[
 ];
 
 /// Their steps are in the default tier, but they need network namespaces or nginx, or wait for timeouts.
-const CI: [&str; 5] = [
+const CI: [&str; 6] = [
     "sdk/python/tests/test_address.py",
     "sdk/python/tests/test_frozen_members.py",
+    "sdk/python/tests/test_name_lookups.py",
     "sdk/python/tests/test_outages.py",
     "sdk/python/tests/test_port_guard.py",
     "tests/compatibility/test_machines.py",

@@ -34,8 +34,6 @@ MEMORY = Path("/dev/shm")
 _outages: dict[str, float] = {}
 #: When a view of this process has last reached each scope's registry, as a value of `time.monotonic`.
 _reached_at: dict[str, float] = {}
-#: The same for the last read whose whole wait was in vain, until a view connects.
-_vain_read_at: dict[str, float] = {}
 
 
 class Cache:
@@ -116,7 +114,6 @@ class Cache:
     def end_outage(self) -> None:
         _reached_at[self.scope()] = time.monotonic()
         _outages.pop(self.scope(), None)
-        _vain_read_at.pop(self.scope(), None)
         with contextlib.suppress(OSError):
             self._outage_file().unlink()
 
@@ -125,12 +122,6 @@ class Cache:
         with contextlib.suppress(OSError):
             noted_at = max(noted_at, self._outage_file().lstat().st_mtime)
         return abs(time.time() - noted_at) < OUTAGE_KNOWN_FOR
-
-    def note_vain_read(self) -> None:
-        _vain_read_at[self.scope()] = time.monotonic()
-
-    def has_vain_read(self, within: float) -> bool:
-        return 0 <= time.monotonic() - _vain_read_at.get(self.scope(), -math.inf) < within
 
     def _outage_file(self) -> Path:
         return self.folder() / f"{self.scope()}.outage"

@@ -57,9 +57,14 @@ def find_caller() -> Caller:
     return Caller.APPLICATION
 
 
-def is_helper_fork() -> bool:
-    """Called in a fork hook. Returns whether the child is the worker of a pool, or will run another program."""
-    return any(module in (*POOLS, "subprocess") for module, _ in _stack())
+def will_run_program() -> bool:
+    """Called in a fork hook. Returns whether the child is about to run another program."""
+    return any(module.rpartition(".")[2] == "subprocess" for module in calling_modules())
+
+
+def calling_modules() -> list[str]:
+    """The innermost comes first."""
+    return [module for module, _ in _stack()]
 
 
 def never_close(owner: object) -> None:

@@ -2,7 +2,6 @@
 
 import contextlib
 import logging
-import math
 import threading
 import time
 from typing import Generic, Optional
@@ -18,8 +17,11 @@ log = logging.getLogger("kengerkit")
 PATIENCE = 4.5
 #: The same if another view has just waited in vain. Otherwise, each view of each new worker would stall its server.
 PATIENCE_IN_OUTAGE = 1.0
-#: Seconds that reads wait for the current state, if they would otherwise return the saved one.
-READ_PATIENCE = 1.0
+#: Seconds that a view waits longer while the members may not even have been asked. A silent name server delays each
+#: lookup by 5 s, and the first request with a pin needs two.
+LOOKUP_ALLOWANCE = 6.25
+#: Only a name lookup has no timeout, and can make requests end this many seconds after their deadline.
+OVERRUN_MIN = 0.4
 
 
 class Fallback(Generic[State]):
@@ -27,17 +29,19 @@ class Fallback(Generic[State]):
 
     def __init__(self, subject: Subject[State], feed: Feed, cache: Cache) -> None:
         self.newest: Optional[Snapshot[State]] = None
-        #: Whether waits and iterations get it too, and not only reads.
+        #: Whether the view uses it.
         self.is_accepted = False
+        #: Whether the view was in use in a parent process, so that no error may empty it.
+        self.is_inherited = False
         self.has_asked_members = False
         self.has_member_state = False
         self._subject = subject
         self._feed = feed
         self._cache = cache
         self._started_at = time.monotonic()
-        self._read_deadline: Optional[float] = None
+        self._first_asked_at: Optional[float] = None
+        self._has_asked_in_time = False
         self._knows_outage: Optional[bool] = None
-        self._was_read = False
         self._is_denied = False
         self._has_warned = False
         # A signal handler may read the view.
@@ -47,7 +51,7 @@ class Fallback(Generic[State]):
         """Returns the fallback of a new process, which inherits the state that was in use."""
         fallback = Fallback(self._subject, self._feed, self._cache)
         fallback.newest = current or self.newest
-        fallback.is_accepted = current is not None or self.is_accepted
+        fallback.is_inherited = current is not None or self.is_accepted or self.is_inherited
         return fallback
 
     def waited(self) -> float:
@@ -58,32 +62,15 @@ class Fallback(Generic[State]):
 
     def is_due(self, has_failed: bool) -> bool:
         """Returns whether the view has waited long enough. `has_failed`: the feed has failed with all members."""
-        return self.patience_left() <= 0 or (self._is_outage() and has_failed and self.has_asked_members)
+        if self._is_outage():
+            return self.patience_left() <= 0 or (has_failed and self.has_asked_members)
+        return self.has_waited_in_vain()
 
-    def is_due_for_callback(self, has_failed: bool) -> bool:
-        """The same for a program that does not wait, and may be serving with its defaults."""
-        return has_failed or self._has_warned or self._is_outage() or self.waited() >= READ_PATIENCE
-
-    def should_delay_read(self) -> bool:
-        """Returns whether a read would be the first use of the saved state, although the registry may be healthy."""
-        newest = self.read()
-        if newest is None or newest.source is not Source.FILE or self._has_warned or self._is_outage():
-            return False
-        # The waits of several views must not add up, until the outage is known.
-        return not self._cache.has_vain_read(within=PATIENCE)
-
-    def read_deadline(self) -> float:
-        """The wait begins with the first read, because greenlets do not run while a program loads."""
-        if self._read_deadline is None:
-            self._read_deadline = time.monotonic() + READ_PATIENCE
-        return self._read_deadline
-
-    def read(self) -> Optional[Snapshot[State]]:
-        """For a program that does not wait. A saved value is better than its default."""
-        if not self._was_read:
-            self.load_file()
-            self._was_read = True
-        return self.newest
+    def has_waited_in_vain(self) -> bool:
+        """Time alone shows no outage: a name server may be slow, and greenlets do not run while a program loads."""
+        if self._has_asked_in_time:
+            return self.waited() >= PATIENCE
+        return time.monotonic() - (self._first_asked_at or self._started_at) >= PATIENCE + LOOKUP_ALLOWANCE
 
     def load_file(self) -> None:
         with contextlib.suppress(OSError, ValueError, LookupError, TypeError, StopIteration):
@@ -92,11 +79,12 @@ class Fallback(Generic[State]):
             if stored and not (known and known.cluster == stored.cluster and known.revision >= stored.revision):
                 self._offer(stored.parse(self._subject))
 
-    def ask_members(self, timeout: float, deadline: float = math.inf) -> Optional[Snapshot[State]]:
+    def ask_members(self, timeout: float, deadline: float) -> Optional[Snapshot[State]]:
         """Fetches one snapshot from a member that may have no leader, and returns it if it is worth saving.
 
         Errors are left for the feed to report.
         """
+        self._first_asked_at = self._first_asked_at or time.monotonic()
         try:
             event, age = self._feed.fetch(timeout, deadline, is_stale=True)
             # A member that has only just joined has no state yet.
@@ -107,6 +95,7 @@ class Fallback(Generic[State]):
                 self.has_member_state = True
         except Exception as error:
             log.debug("no member has sent a stale state of %s: %s", self._subject.name, error)
+        self._has_asked_in_time |= time.monotonic() < deadline + OVERRUN_MIN
         self.has_asked_members = True
 
         newest = self.newest
@@ -116,6 +105,7 @@ class Fallback(Generic[State]):
         """The token was rejected. Only a view that is in use keeps its state, as it does after any error."""
         with self._lock:
             self._is_denied = True
+            self.is_accepted |= self.is_inherited
             if not self.is_accepted:
                 self.newest = None
 

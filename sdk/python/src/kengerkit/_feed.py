@@ -51,6 +51,11 @@ class Feed:
         self._response: Optional[requests.Response] = None
 
     @property
+    def registry(self) -> frozenset[str]:
+        """The same for all feeds with these members, whatever their token."""
+        return frozenset(self._http.members)
+
+    @property
     def has_opened(self) -> bool:
         """Whether a member has accepted a stream of this process."""
         return self._response is not None

@@ -1,6 +1,6 @@
 """The threads that keep a replica current. Until the feed has delivered a state, two more look for a fallback.
 
-In a child process that may serve nothing, a follower is paused until its state is read.
+A child process may serve nothing, so a follower without a callback is paused there until its state is read.
 """
 
 import math
@@ -12,14 +12,12 @@ import time
 from functools import partial
 from typing import Any, Callable, Generic, Optional
 
-import requests
-
-from . import _handover, _servers, _uwsgi
-from ._children import Caller, find_caller, is_helper_fork
+from . import _handover, _uwsgi
+from ._children import Caller, find_caller, will_run_program
 from ._failures import is_denial
 from ._feed import Json
+from ._first_read import FirstRead
 from ._forks import new_thread, note_new_view
-from ._listeners import listens_here
 from ._replica import Replica
 from ._saver import Saver
 from ._snapshot import State
@@ -31,7 +29,7 @@ BACKOFF_MAX = 1.0
 STEADY_AFTER = 5.0
 #: Without a thread, a read of the state fetches a snapshot if the last attempt is this many seconds old.
 POLL_INTERVAL = 1.0
-#: Seconds that such a read waits for a member, and that a new worker or a paused follower waits for the current state.
+#: Seconds that such a read waits for a member, and that a new worker waits for its views before it serves.
 POLL_TIMEOUT = 2.0
 #: Seconds without a response after which the search for a fallback begins, and the interval of its steps.
 LATE_AFTER = 0.25
@@ -39,6 +37,12 @@ FALLBACK_TICK = 0.05
 #: Seconds that each member gets to send a stale state. Without a thread, the search must fit into the patience.
 STALE_TIMEOUT = 3.0
 STALE_POLL_TIMEOUT = 1.0
+#: Seconds that all members get together. That ends within the patience.
+STALE_ROUND_TIMEOUT = 3.75
+#: Seconds after a fork until a follower with a callback connects. A daemon first closes all its descriptors.
+RESUME_AFTER = 0.5
+#: Seconds between two looks of a wait at the follower. One without a thread advances only then.
+LOOK_INTERVAL = 0.25
 
 _running: set["Follower[Any]"] = set()
 _paused: set["Follower[Any]"] = set()
@@ -48,31 +52,45 @@ class Follower(Generic[State]):
     def __init__(self, replica: Replica[State]) -> None:
         self._replica = replica
         self._next_poll = math.inf
-
-    @property
-    def state(self) -> Optional[State]:
-        self.advance()
-        if self._replica.current is None:
-            self._delay_read()
-        return self._replica.read()
+        self._first_read: Optional[FirstRead] = None
 
     def advance(self) -> None:
         """A follower without a thread works only in this call."""
         if self in _paused:
-            # Nobody may ever read those that have a callback.
-            _resume([self, *(other for other in _paused.copy() if other._replica.on_change)])
+            self.resume()
         elif time.monotonic() >= self._next_poll and not self._replica.is_closed:
             self._poll()
+
+    def wait_for(self, is_true: Callable[[], bool], timeout: Optional[float], insists: bool = False) -> None:
+        deadline = math.inf if timeout is None else time.monotonic() + timeout
+        woken = threading.Event()
+        with self._replica.waking(lambda: woken.set() if is_true() else None, insists=insists):
+            self.advance()
+            while not (woken.is_set() or is_true()) and (left := deadline - time.monotonic()) > 0:
+                woken.wait(min(left, LOOK_INTERVAL))
+                self.advance()
+
+    def wait_until_settled(self, timeout: float) -> None:
+        self.wait_for(lambda: self._replica.is_settled, timeout)
+
+    def delay_read(self, timeout: Optional[float]) -> None:
+        """Waits for the first state, unless an earlier read has used up the time."""
+        replica = self._replica
+        first_read = self._first_read = self._first_read or FirstRead(replica.feed.registry, timeout)
+        if not replica.is_settled and (left := first_read.seconds_left()) > 0:
+            self.wait_until_settled(left)
+            if not (replica.current or replica.rejection):
+                first_read.note_vain_wait()
 
     def start(self) -> None:
         _running.add(self)
         _handover.continue_in_workers(_resume_all)
         _uwsgi.check_options(registers=False)
         called_by = find_caller()
-        is_import = called_by in (Caller.STARTUP_IMPORT, Caller.TARGET_IMPORT)
+        is_import = called_by in (Caller.POOL_IMPORT, Caller.STARTUP_IMPORT, Caller.TARGET_IMPORT)
         if _handover.forbids_threads():
             self._poll()
-        elif called_by is Caller.POOL_IMPORT or (is_import and not self._replica.on_change):
+        elif is_import and not self._replica.on_change:
             _paused.add(self)
         else:
             self._start_threads()
@@ -84,53 +102,30 @@ class Follower(Generic[State]):
         self._replica.close()
 
     def restart_after_fork(self) -> None:
-        self._replica.detach()
-        if self._replica.is_closed:
+        replica = self._replica
+        replica.detach()
+        self._first_read = None
+        if replica.is_closed:
             _running.discard(self)
         elif _handover.forbids_threads():
             self._next_poll = 0
-        elif self._replica.on_change and not is_helper_fork() and listens_here():
-            # This may be the worker of an unknown server, which relies on the callback.
-            self._unpause()
-            self._start_threads()
         else:
+            replica.start_over()
             _paused.add(self)
+            # The child may be the worker of a server or a task queue, which relies on the callback.
+            if replica.on_change and not will_run_program():
+                new_thread("kengerkit-resume", partial(self._resume_later, os.getpid())).start()
 
-    def resume(self, deadline: float) -> None:
-        """Replaces polling or a pause with a thread, and waits for it: the inherited state may be very old."""
-        replica = self._replica
-        if (self._unpause() or self._next_poll != math.inf) and not replica.is_closed:
-            replica.feed.detach()
+    def resume(self) -> None:
+        """Replaces polling or a pause with threads. The inherited state may be very old, and becomes the fallback."""
+        if (self._unpause() or self._next_poll != math.inf) and not self._replica.is_closed:
+            self._replica.feed.detach()
             self._start_threads()
-            # This wait is also that of the first read.
-            replica.fallback.read_deadline()
-            self._wait_for_current(deadline, lambda: replica.failure or replica.fallback.patience_left() <= 0)
 
-    def _delay_read(self) -> None:
-        replica = self._replica
-        fallback = replica.fallback
-
-        def is_pointless() -> bool:
-            # A member that responds without a leader may soon have one.
-            is_down = isinstance(replica.failure, requests.ConnectionError)
-            return is_down or replica.rejection is not None or replica.is_closed
-
-        # Without a thread, the poll has waited already.
-        if self._next_poll == math.inf and fallback.should_delay_read() and not _servers.runs_event_loop():
-            self._wait_for_current(fallback.read_deadline(), is_pointless)
-            if not (replica.current or replica.feed.has_opened or is_pointless()):
-                replica.cache.note_vain_read()
-
-    def _wait_for_current(self, deadline: float, gives_up: Callable[[], object]) -> None:
-        woken = threading.Event()
-
-        def wake() -> None:
-            if self._replica.current or gives_up():
-                woken.set()
-
-        with self._replica.waking(wake):
-            wake()
-            woken.wait(max(deadline - time.monotonic(), 0))
+    def _resume_later(self, pid: int) -> None:
+        time.sleep(RESUME_AFTER)
+        if self._runs_in(pid):
+            self.resume()
 
     def _unpause(self) -> bool:
         """Returns True for only one of several threads."""
@@ -170,7 +165,7 @@ class Follower(Generic[State]):
                 replica.fallback.ask_members(STALE_POLL_TIMEOUT, deadline(STALE_TIMEOUT))
             replica.review_fallback()
 
-        replica.publish(is_late=True)
+        replica.publish()
         self._next_poll = deadline(POLL_INTERVAL)
 
     def _follow(self, pid: int, saver: Saver[State]) -> None:
@@ -221,7 +216,7 @@ class Follower(Generic[State]):
                 fallback.load_file()
 
             is_due = replica.review_fallback()
-            replica.publish(is_late=is_late)
+            replica.publish()
             time.sleep(POLL_INTERVAL if is_due else FALLBACK_TICK)
 
     def _ask_members(self, pid: int, saver: Saver[State]) -> None:
@@ -229,7 +224,12 @@ class Follower(Generic[State]):
         fallback = replica.fallback
         while self._runs_in(pid) and not (replica.current or fallback.has_member_state):
             file_name = replica.file_name()
-            if not replica.rejection and (snapshot := fallback.ask_members(STALE_TIMEOUT)) and not replica.current:
+            deadline = time.monotonic() + STALE_ROUND_TIMEOUT
+            if (
+                not replica.rejection
+                and (snapshot := fallback.ask_members(STALE_TIMEOUT, deadline))
+                and not replica.current
+            ):
                 # That member may fail next.
                 saver.save(file_name, snapshot)
             time.sleep(POLL_INTERVAL)
@@ -249,13 +249,13 @@ def _restart_all() -> None:
 
 
 def _resume_all() -> None:
-    _resume(list(_running))
+    followers = list(_running)
+    for follower in followers:
+        follower.resume()
 
-
-def _resume(followers: list[Follower[Any]]) -> None:
     deadline = time.monotonic() + POLL_TIMEOUT
     for follower in followers:
-        follower.resume(deadline)
+        follower.wait_until_settled(deadline - time.monotonic())
 
 
 if hasattr(os, "register_at_fork"):

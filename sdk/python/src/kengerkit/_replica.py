@@ -9,10 +9,13 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Callable, Generic, Optional
 
+import requests
+
 from ._cache import Cache
 from ._failures import is_denial, is_rejection
 from ._fallback import PATIENCE, Fallback
 from ._feed import Feed, Json, OtherClusterError
+from ._first_read import refill_budget
 from ._snapshot import Snapshot, Source, State, Subject
 
 log = logging.getLogger("kengerkit")
@@ -41,24 +44,35 @@ class Replica(Generic[State]):
         #: The last state from the feed. It replaces the fallback for good.
         self.current: Optional[Snapshot[State]] = None
         self.fallback = Fallback(subject, feed, cache)
-        #: Whether the feed has ever delivered a state, also to a parent process.
-        self.was_current = False
         #: Why the last stream has ended, until the next one delivers.
         self.failure: Optional[Exception] = None
         self._failing_since = math.inf
         #: The last state that the callback was given.
         self._published: Optional[State] = None
+        #: While the callback runs: its thread, and the state that it was given before.
+        self._unfinished: Optional[tuple[int, Optional[State]]] = None
         self._publishing = threading.RLock()
         #: Each with whether it keeps the view from falling back.
         self._wakers: dict[Callable[[], None], bool] = {}
 
-    def read(self) -> Optional[State]:
-        """Returns the best state that is known."""
-        return self._state_or(Fallback.read)
-
     def accepted_state(self) -> Optional[State]:
-        """The same for waits and iterations: None while it is worth waiting for the current state."""
-        return self._state_or(lambda fallback: fallback.newest if fallback.is_accepted else None)
+        """Returns None while it is worth waiting for the current state, or if there is none to fall back on."""
+        # In this order, because `receive` drops the fallback after it has set the current state.
+        fallback = self.fallback
+        is_accepted = fallback.is_accepted or (fallback.is_inherited and self.is_closed)
+        snapshot = self.current or (fallback.newest if is_accepted else None)
+        return snapshot.state if snapshot else None
+
+    def known_state(self) -> Optional[State]:
+        """The same for a reader that cannot wait."""
+        fallback = self.fallback
+        snapshot = self.current or fallback.newest
+        return snapshot.state if snapshot else None
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether a wait for the first state is over."""
+        return self.is_closed or self.accepted_state() is not None or self.rejection is not None
 
     @property
     def is_current(self) -> bool:
@@ -100,6 +114,10 @@ class Replica(Generic[State]):
     def detach(self) -> None:
         """In a forked process: forgets the parent's threads, which may have held the locks."""
         self._wakers.clear()
+        unfinished, self._unfinished = self._unfinished, None
+        # Only a callback that has forked continues in the child.
+        if unfinished and unfinished[0] != threading.get_ident():
+            self._published = unfinished[1]
         self._renew_locks()
         self.feed.detach()
 
@@ -124,10 +142,10 @@ class Replica(Generic[State]):
 
         if previous is None or self.failure:
             self.cache.end_outage()
+            refill_budget(self.feed.registry)
         if self.failure:
             log.info("the watch of %s is connected again", self.subject.name)
         self.current = current
-        self.was_current = True
         self.failure = None
         self._failing_since = math.inf
 
@@ -163,9 +181,12 @@ class Replica(Generic[State]):
             return True
 
         is_due = fallback.is_due(has_failed=self.failure is not None) and not any(self._wakers.copy().values())
-        if fallback.waited() >= PATIENCE and not self.feed.has_opened:
+        if fallback.has_waited_in_vain() and not self.feed.has_opened:
             self.cache.note_outage(PATIENCE)
-        if is_due:
+
+        # A program that relies on its callback serves with its defaults meanwhile.
+        is_urgent = self.on_change and not self._wakers and isinstance(self.failure, requests.ConnectionError)
+        if is_due or is_urgent:
             self.fall_back()
         return is_due
 
@@ -178,34 +199,23 @@ class Replica(Generic[State]):
                 fallback.warn(reason)
                 fallback.is_accepted = True
 
-    def publish(self, *, is_late: bool = False) -> None:
+    def publish(self) -> None:
         """Wakes the waits after any change. The callback runs in one thread at a time, and never goes back."""
         with self._publishing:
             self._wake()
             if self.on_change is None or self.is_closed:
                 return
-            is_due = is_late and not self._wakers and self.fallback.is_due_for_callback(self.failure is not None)
-            state = self.read() if is_due else self.accepted_state()
+            state = self.accepted_state()
             if state is None or state is self._published:
                 return
 
+            self._unfinished = threading.get_ident(), self._published
             previous, self._published = self._published, state
             try:
                 self.on_change(previous, state)
             except Exception:
                 log.exception("the callback of the watch of %s failed", self.subject.name)
-
-    def _state_or(self, otherwise: Callable[[Fallback[State]], Optional[Snapshot[State]]]) -> Optional[State]:
-        # In this order, because `receive` drops the fallback after it has set the current state.
-        fallback = self.fallback
-        if (current := self.current) is not None:
-            return current.state
-
-        snapshot = otherwise(fallback)
-        # What a fork has inherited was current a moment ago.
-        if snapshot and (snapshot.source is not Source.FEED or self.failure):
-            fallback.warn(self.failure or NO_RESPONSE)
-        return snapshot.state if snapshot else None
+            self._unfinished = None
 
     def _renew_locks(self) -> None:
         self._publishing = threading.RLock()

@@ -1,7 +1,5 @@
 """The role of this process in its server."""
 
-import asyncio
-import contextlib
 import multiprocessing
 import signal
 import sys
@@ -25,14 +23,3 @@ def hypercorn_shutdown_event() -> Any:
     process = vars(multiprocessing.current_process())
     is_hypercorn = str(getattr(process.get("_target"), "__module__", "")).startswith("hypercorn.")
     return process["_kwargs"].get("shutdown_event") if is_hypercorn else None
-
-
-def runs_event_loop() -> bool:
-    """Returns whether this thread runs asyncio or trio, whose other tasks would stop during a wait."""
-    with contextlib.suppress(RuntimeError):
-        asyncio.get_running_loop()
-        return True
-    with contextlib.suppress(RuntimeError, LookupError, AttributeError):
-        sys.modules["trio"].lowlevel.current_task()
-        return True
-    return False

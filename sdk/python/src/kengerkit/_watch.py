@@ -3,9 +3,6 @@
 import asyncio
 import contextlib
 import inspect
-import math
-import threading
-import time
 import weakref
 from collections.abc import AsyncIterator, Iterator
 from functools import partial
@@ -13,12 +10,10 @@ from typing import Any, Callable, Generic, NoReturn, Optional, TypeVar
 
 from ._cache import OFF, Cache
 from ._feed import Feed
+from ._first_read import is_called_by_sdk
 from ._follower import Follower
 from ._replica import Replica
 from ._snapshot import State, Subject
-
-#: Seconds between two looks of a wait at the follower. One without a thread advances only then.
-LOOK_INTERVAL = 0.25
 
 Update = TypeVar("Update")
 Self = TypeVar("Self", bound="Watch[Any, Any]")
@@ -64,13 +59,14 @@ class Watch(Generic[State, Update]):
     def wait(self: Self, timeout: Optional[float] = None, *, allow_stale: bool = True) -> Self:
         """Waits for the current state, and returns this view.
 
-        If the registry is down, it falls back on an older state after `timeout`, or else within 5 seconds. `error` then
-        says why. Without such a state, or without `allow_stale`, it waits for the client's timeout by default.
+        If the registry is down, it falls back on an older state after `timeout`, or else within 5 seconds; a slow
+        name server can make that 12. `error` then says why. Without such a state, or without `allow_stale`, it waits
+        for the client's timeout by default.
 
         Raises TimeoutError, or the error of a rejected request. The view keeps trying.
         """
         insists = timeout is not None or not allow_stale
-        self._wait_for(
+        self._follower.wait_for(
             partial(self._is_settled, timeout, allow_stale), self._timeout if timeout is None else timeout, insists
         )
         self._end_wait(allow_stale)
@@ -112,7 +108,7 @@ class Watch(Generic[State, Update]):
         """Yields the current state, and then each change. A slow consumer gets several changes as one."""
         seen: Optional[State] = None
         while True:
-            self._wait_for(partial(self._has_news, seen), None)
+            self._follower.wait_for(partial(self._has_news, seen), None)
             if self._replica.is_closed:
                 return
             previous, seen = seen, self._loaded()
@@ -128,6 +124,18 @@ class Watch(Generic[State, Update]):
             previous, seen = seen, self._loaded()
             if (update := self._compare(previous, seen)) is not None:
                 yield update
+
+    def _read(self) -> Optional[State]:
+        """Returns the state for a read, which waits for the first one. Only inside the SDK's logging it may be None."""
+        self._follower.advance()
+        if (state := self._replica.accepted_state()) is not None:
+            return state
+        if is_called_by_sdk():
+            return self._replica.known_state()
+
+        self._follower.delay_read(self._timeout)
+        self._replica.fall_back()
+        return self._loaded()
 
     def _end_wait(self, allow_stale: bool) -> None:
         if allow_stale:
@@ -149,24 +157,15 @@ class Watch(Generic[State, Update]):
         raise TimeoutError(f"cannot load {self._replica.subject.name}: {reason}") from error
 
     def _is_settled(self, timeout: Optional[float], allow_stale: bool) -> bool:
-        self._follower.advance()
         replica = self._replica
         # A caller's timeout also applies if the view has fallen back before the call.
-        if allow_stale and (timeout is None or replica.was_current):
-            return self._has_news(None)
+        if allow_stale and (timeout is None or replica.current):
+            return replica.is_settled
         return replica.is_closed or replica.is_current or replica.rejection is not None
 
     def _has_news(self, seen: Optional[State]) -> bool:
-        self._follower.advance()
         replica = self._replica
         return replica.is_closed or replica.accepted_state() is not seen or (seen is None and bool(replica.rejection))
-
-    def _wait_for(self, is_true: Callable[[], bool], timeout: Optional[float], insists: bool = False) -> None:
-        deadline = math.inf if timeout is None else time.monotonic() + timeout
-        woken = threading.Event()
-        with self._replica.waking(lambda: woken.set() if is_true() else None, insists=insists):
-            while not (woken.is_set() or is_true()) and (left := deadline - time.monotonic()) > 0:
-                woken.wait(min(left, LOOK_INTERVAL))
 
     async def _wait_for_async(
         self, is_true: Callable[[], bool], timeout: Optional[float], insists: bool = False
@@ -181,5 +180,6 @@ class Watch(Generic[State, Update]):
                     loop.call_soon_threadsafe(woken.set)
 
         with self._replica.waking(wake, insists=insists), contextlib.suppress(asyncio.TimeoutError):
+            self._follower.advance()
             if not is_true():
                 await asyncio.wait_for(woken.wait(), timeout)

@@ -46,20 +46,21 @@ class ConfigWatch(Watch[_State, ConfigUpdate]):
 
     @property
     def values(self) -> dict[str, Any]:
-        """All watched keys with their values. If the first state is late, the saved ones or none."""
-        state = self._follower.state
+        """All watched keys with their values. Waits and raises as `get` does."""
+        state = self._read()
         return _values(self._prefix, state) if state else {}
 
     def get(self, key: str, default: Any = None) -> Any:
-        """Returns the value of a key, or `default` if it is missing or nothing is loaded or saved yet.
+        """Returns the value of a key, or `default` if it does not exist.
+
+        Before the first state, it waits as `wait` does, but only once and for at most 12 seconds. While there is no
+        state, it raises TimeoutError or the error of a rejected request.
 
         Raises ValueError for a key without the watch's prefix, and KengerKitError if the token does not cover it.
-
-        Only a view's first read in each process may block, to avoid a saved or inherited state.
         """
         if not key.startswith(self._prefix):
             raise ValueError(f"the watch has only the keys that start with {self._prefix!r}, and {key!r} does not")
-        if (state := self._follower.state) is None:
+        if (state := self._read()) is None:
             return default
         if (text := state.texts.get(key)) is not None:
             return json.loads(text)

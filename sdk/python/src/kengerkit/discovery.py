@@ -9,7 +9,7 @@ from ._cache import Cache
 from ._feed import Feed, Json
 from ._snapshot import Subject
 from ._watch import Watch
-from .exceptions import NoNodeError
+from .exceptions import KengerKitError, NoNodeError, TrustError
 from .http import HttpClient
 
 #: It has no state, so neither forked workers nor `random.seed` make clients pick alike.
@@ -47,8 +47,8 @@ class Discovery(Watch[_View, list[Node]]):
 
     @property
     def nodes(self) -> list[Node]:
-        """All nodes, including those that are offline, draining or held. Empty until a state is known."""
-        view = self._follower.state
+        """All nodes, including those that are offline, draining or held. Waits and raises as `wait` does."""
+        view = self._read()
         return list(view.nodes.values()) if view else []
 
     def pick(self, exclude: Iterable[Node] = ()) -> Node:
@@ -57,12 +57,9 @@ class Discovery(Watch[_View, list[Node]]):
         Draining nodes, offline nodes and held versions are fallbacks, in this order. `exclude` is for a retry after a
         failed connection. Raises NoNodeError if no node is left. A version that was rolled back is never picked.
 
-        Only a view's first read in each process may block, to avoid a saved or inherited state.
+        Before the first state, it waits as `wait` does, but only once and for at most 12 seconds.
         """
-        view = self._follower.state
-        if view is None:
-            reason = self.error or "call wait() first"
-            raise NoNodeError(f"the namespace {self.namespace!r} is not loaded yet: {reason}")
+        view = self._read_for_pick()
 
         balancer = view.balancer
         if excluded := {node.address for node in exclude}:
@@ -76,6 +73,16 @@ class Discovery(Watch[_View, list[Node]]):
         has_rejected = any(node.weight > 0 and node.address not in excluded for node in view.nodes.values())
         rejected = ", except in a version that was rolled back" if has_rejected else ""
         raise NoNodeError(f"the namespace {self.namespace!r} has no {other}node with a weight above 0{rejected}")
+
+    def _read_for_pick(self) -> _View:
+        cause = None
+        try:
+            if view := self._read():
+                return view
+        except (TimeoutError, KengerKitError, TrustError) as error:
+            cause = error
+        reason = self.error or cause or "no member has responded"
+        raise NoNodeError(f"the namespace {self.namespace!r} is not loaded yet: {reason}") from cause
 
 
 def _apply(view: Optional[_View], event: Json) -> _View:

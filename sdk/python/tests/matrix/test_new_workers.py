@@ -45,12 +45,11 @@ import kengerkit, trio
 async def read():
     print(kengerkit.KengerClient.from_env().config.watch("shop.").get("shop.port"))
 
-kengerkit._fallback.READ_PATIENCE = 3600
 trio.run(read)
 """
 
 
-def test_a_read_does_not_stop_the_loop_of_trio(tmp_path, cache_folder):
+def test_a_read_in_the_loop_of_trio_falls_back(tmp_path, cache_folder):
     with Cluster(tmp_path, size=1) as cluster:
         store(cluster, 1)
         with KengerClient(cluster.api, TOKEN).config.watch("shop."):

@@ -1,0 +1,58 @@
+"""How long reads wait for a view's first state, and which reads must not wait."""
+
+import time
+from collections.abc import Hashable
+from typing import Optional
+
+from ._children import calling_modules
+
+#: Seconds that the reads of all views of a registry wait in vain together. The manual promises 12, and gunicorn kills
+#: a worker after 30.
+BUDGET = 11.8
+#: One view takes this share of what is left, so that the next one can still find that the registry is back.
+SHARE = 0.94
+#: Seconds from the first wait in vain until the budget is full again.
+REFILL_AFTER = 30.0
+
+#: The seconds that are left for each registry, and when they are refilled.
+_budgets: dict[Hashable, tuple[float, float]] = {}
+
+
+class FirstRead:
+    """The one wait that all reads of a view share. It begins with the first of them."""
+
+    def __init__(self, registry: Hashable, timeout: Optional[float]) -> None:
+        self._registry = registry
+        self._began_at = time.monotonic()
+        self._budget, _ = _budget_of(registry)
+        self._timeout = min(SHARE * self._budget, timeout or BUDGET)
+
+    def seconds_left(self) -> float:
+        return self._began_at + self._timeout - time.monotonic()
+
+    def note_vain_wait(self) -> None:
+        """Waits that overlap count only once."""
+        left, refill_at = _budget_of(self._registry)
+        waited = time.monotonic() - self._began_at
+        _budgets[self._registry] = max(min(left, self._budget - waited), 0), refill_at
+
+
+def refill_budget(registry: Hashable) -> None:
+    _budgets.pop(registry, None)
+
+
+def is_called_by_sdk() -> bool:
+    """Returns whether the reader is a log filter or the like, which a log line or a request of the SDK has called.
+
+    Its wait or exception would stop the very thread that loads the state.
+    """
+    modules = calling_modules()
+    calls = zip(modules, modules[1:])
+    is_logging = any(callee == "logging" and caller.startswith("kengerkit.") for callee, caller in calls)
+    return is_logging or "kengerkit.http" in modules
+
+
+def _budget_of(registry: Hashable) -> tuple[float, float]:
+    now = time.monotonic()
+    left, refill_at = _budgets.get(registry, (0, now))
+    return (left, refill_at) if now < refill_at else (BUDGET, now + REFILL_AFTER)
