@@ -266,7 +266,7 @@ def test_our_threads_take_no_lock_of_an_import_or_of_tempfile(cluster, monkeypat
 
 
 SLOW_OPENSSL = """
-    import ssl, kengerkit
+    import hashlib, ssl, kengerkit
     lock = threading.Lock()
     is_inside = threading.Event()
     wrap_socket = ssl.SSLContext.wrap_socket
@@ -274,8 +274,9 @@ SLOW_OPENSSL = """
     def slow_wrap_socket(*arguments, **options):
         with lock:
             is_inside.set()
-            time.sleep({seconds})
-            return wrap_socket(*arguments, **options)
+            # Computes without the GIL, as OpenSSL does.
+            hashlib.pbkdf2_hmac("sha256", b"", b"", {iterations})
+        return wrap_socket(*arguments, **options)
 
     ssl.SSLContext.wrap_socket = slow_wrap_socket
     kengerkit._forks.DELAY_MAX = {delay_max}
@@ -286,13 +287,44 @@ SLOW_OPENSSL = """
 
 
 def test_a_fork_waits_for_a_tls_handshake_of_our_threads(cluster):
-    code = SLOW_OPENSSL.format(seconds=0.1, delay_max=LIMIT, token=cluster.token("handshake", "admin"))
+    code = SLOW_OPENSSL.format(iterations=500_000, delay_max=LIMIT, token=cluster.token("handshake", "admin"))
     assert run_code(cluster.urls[0], code) == "False"
 
 
-def test_a_fork_does_not_wait_for_a_member_that_hangs(cluster):
-    code = SLOW_OPENSSL.format(seconds=10 * LIMIT, delay_max=0.1, token=cluster.token("hanging", "admin"))
-    assert run_code(cluster.urls[0], code) == "True"
+def test_a_fork_does_not_wait_for_ever(cluster):
+    code = SLOW_OPENSSL.format(iterations=2**31 - 1, delay_max=0.1, token=cluster.token("hanging", "admin"))
+    assert run_code(cluster.urls[0], code + "    os._exit(0)") == "True"
+
+
+EARLY_FORK = """
+    import sys, kengerkit
+    kengerkit._forks.DELAY_MAX = kengerkit.http.CONNECT_TIMEOUT = kengerkit.http.PATIENCE_MIN = {limit}
+    kengerkit._feed.IDLE_TIMEOUT = kengerkit._follower.STALE_TIMEOUT = {limit}
+    silent = socket.create_server(("127.0.0.1", 0), backlog=0)
+    # With a full backlog, no further connection is established, as with a machine that is off.
+    filler = {is_off} and socket.create_connection(silent.getsockname())
+    first = f"https://127.0.0.1:{{silent.getsockname()[1]}}"
+    view = KengerClient([first, *{others}], "{token}").config.watch(key)
+    {before}
+
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    try:
+        threading.Timer(2, os.kill, [os.getpid(), signal.SIGTERM]).start()
+        os.wait() if os.fork() else os._exit(0)
+        time.sleep(10)
+    except SystemExit:
+        print("stopped", flush=True)
+    os._exit(0)
+"""
+
+
+@pytest.mark.parametrize("first", ["off", "frozen"])
+@pytest.mark.parametrize("case", ["after wait", "outage", "outage without a pin"])
+def test_no_signal_is_lost_while_a_fork_waits_for_a_silent_member(cluster, first, case):
+    token = TOKEN if "without" in case else cluster.token(f"{first}-{len(case)}", "admin")
+    others, before = (cluster.urls, "view.wait()") if case == "after wait" else ([], "time.sleep(0.1)")
+    code = EARLY_FORK.format(limit=LIMIT / 4, is_off=first == "off", others=others, token=token, before=before)
+    assert run_code(cluster.urls[0], code) == "stopped"
 
 
 def test_no_fork_waits_for_the_retries_of_an_older_view():

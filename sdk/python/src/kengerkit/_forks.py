@@ -2,8 +2,8 @@
 
 OpenSSL takes such locks while it connects, and when a thread ends. So does the buffer of a log stream.
 
-A fork hook stops an event loop, and swallows the exceptions of signal handlers. So no fork waits for the network,
-except right after the start of a view, when a handshake is likely.
+A fork hook stops an event loop, and swallows the exceptions of signal handlers. So a fork waits for a TLS request
+only right after the start of a view, when a handshake is likely, and on Linux only while that request is computing.
 """
 
 import atexit
@@ -11,10 +11,12 @@ import contextlib
 import logging
 import math
 import os
+import sys
 import threading
 import time
 from collections.abc import Iterator
-from typing import Callable
+from pathlib import Path
+from typing import Callable, NamedTuple, Optional
 
 from ._greenlets import is_monkey_patched
 
@@ -24,10 +26,26 @@ log = logging.getLogger("kengerkit")
 DELAY_MAX = 1.0
 LOOK_INTERVAL = 0.001
 
+
+class _Task(NamedTuple):
+    """A thread, as Linux shows it."""
+
+    native_id: int
+    cpu_clock: int
+
+
+class _Section(NamedTuple):
+    thread: int
+    #: The time from which it counts.
+    since: float
+    #: Set if the thread holds no lock while it sleeps: OpenSSL has none while it waits for the network.
+    task: Optional[_Task]
+
+
 #: Held during a fork, so that no section begins and no thread ends. A signal handler may take it again.
 _gate = threading.RLock()
-#: The thread of each call of `_delay_forks`, and the time from which it counts.
-_sections: dict[object, tuple[int, float]] = {}
+#: One for each call of `_delay_forks`.
+_sections: dict[object, _Section] = {}
 _view_started_at = -math.inf
 #: When the code of a thread has ended, by the kernel's id.
 _ended_at: dict[int, float] = {}
@@ -39,16 +57,22 @@ def note_new_view() -> None:
 
 
 def tls_request() -> contextlib.AbstractContextManager[None]:
-    return _delay_forks(_view_started_at) if _is_recent(_view_started_at) else contextlib.nullcontext()
+    if is_monkey_patched() or not _is_recent(_view_started_at):
+        return contextlib.nullcontext()
+
+    task = None
+    if sys.platform == "linux":
+        task = _Task(threading.get_native_id(), time.pthread_getcpuclockid(threading.get_ident()))
+    return _delay_forks(_view_started_at, task)
 
 
 @contextlib.contextmanager
-def _delay_forks(since: float) -> Iterator[None]:
+def _delay_forks(since: float, task: Optional[_Task] = None) -> Iterator[None]:
     key = object()
     # Greenlets do not switch while they hold such a lock.
     if not is_monkey_patched():
         with _between_forks():
-            _sections[key] = threading.get_ident(), since
+            _sections[key] = _Section(threading.get_ident(), since, task)
     try:
         yield
     finally:
@@ -99,10 +123,29 @@ def _is_recent(moment: float) -> bool:
     return 0 <= time.monotonic() - moment < DELAY_MAX
 
 
+def _other_sections() -> list[_Section]:
+    sections = _sections.copy().values()
+    return [section for section in sections if section.thread != threading.get_ident() and _is_recent(section.since)]
+
+
+def _are_asleep(tasks: list[_Task]) -> bool:
+    """One that wakes later needs the GIL before it can enter OpenSSL, and the forking thread has that."""
+    try:
+        cpu_times = [time.clock_gettime_ns(task.cpu_clock) for task in tasks]
+        stats = [Path(f"/proc/self/task/{task.native_id}/stat").read_bytes() for task in tasks]
+        # Reading a file releases the GIL.
+        have_run = cpu_times != [time.clock_gettime_ns(task.cpu_clock) for task in tasks]
+    except OSError:
+        return False
+    # The state follows the thread's name, see proc_pid_stat(5).
+    return not have_run and all(stat.rpartition(b") ")[2].startswith(b"S") for stat in stats)
+
+
 def _may_hold_locks() -> bool:
     _forget_ended_threads()
-    others = (began_at for thread, began_at in _sections.copy().values() if thread != threading.get_ident())
-    return bool(_ended_at) or any(map(_is_recent, others))
+    sections = _other_sections()
+    tasks = [section.task for section in sections if section.task]
+    return bool(_ended_at) or len(tasks) < len(sections) or not _are_asleep(tasks)
 
 
 def _before_fork() -> None:
@@ -114,7 +157,7 @@ def _before_fork() -> None:
 @atexit.register
 def _before_exit() -> None:
     """OpenSSL frees its tables at the exit, also under a handshake with a member that was not needed."""
-    while _may_hold_locks():
+    while _may_hold_locks() or _other_sections():
         time.sleep(LOOK_INTERVAL)
 
 
