@@ -148,7 +148,7 @@ def test_an_outage_is_logged_at_its_start_and_end_with_a_rare_reminder(registry,
 
     start(registry.url)
     assert fail((503, "no_leader"), (503, "not_ready"), (504, "outcome_unknown")) == 1
-    monkeypatch.setattr("kengerkit._keepalive.REMINDER_INTERVAL", 0)
+    monkeypatch.setattr("kengerkit._retries.REMINDER_INTERVAL", 0)
     assert fail((503, "no_leader"), (503, "no_leader")) > 1
 
 

@@ -11,7 +11,8 @@ import requests
 
 from . import _address, _handover, _settings, _signals, _uwsgi
 from ._children import Caller, find_caller
-from ._keepalive import KeepAlive, Place, caller
+from ._hooks import HookCaller, Place, caller
+from ._keepalive import KeepAlive
 from ._listeners import listens_here
 from ._node import Node
 from ._processes import Processes
@@ -282,7 +283,7 @@ class ServiceRegistry:
         log.info("the service now reaches the registry from %s instead of %s", host, self.host)
         self.host = self._provisional_host = host
 
-    def _calling_keepalive(self) -> Optional[KeepAlive]:
+    def _calling_keepalive(self) -> Optional[HookCaller]:
         """Returns the background thread if it is the caller. It logs and retries failures itself."""
         keepalive = caller.get()
         return keepalive if keepalive and keepalive.hooks is self else None
@@ -292,7 +293,7 @@ class ServiceRegistry:
             call()
         except Exception as error:
             if keepalive := self._calling_keepalive():
-                keepalive.hook_error = error
+                keepalive.error = error
             else:
                 log.warning("%s/%s:%s was not %s: %s", self.namespace, self.host, self.port, done, error)
             return False
