@@ -13,7 +13,7 @@ from ._servers import is_gunicorn_worker, is_worker
 
 log = logging.getLogger("kengerkit")
 
-#: The minimum of heartbeats within the time to live that the registry answers.
+#: The minimum number of heartbeats within the time to live that the registry reports.
 HEARTBEATS_PER_TTL = 3
 #: Heartbeats come up to this share of the interval earlier, so that services that start together spread out.
 JITTER = 0.1
@@ -97,7 +97,7 @@ class Heartbeats:
                 self.node.is_registered = True
                 self.follow_host()
                 log.info("%s is registered", self.address)
-                # Only the answer to a heartbeat has the time to live.
+                # Only the response to a heartbeat has the time to live.
                 return WAIT_MIN
             self.caller.call(self.hooks.heartbeat)
         except Exception as error:
