@@ -204,6 +204,16 @@ def test_a_daemon_keeps_its_files_and_its_callbacks(cluster: Cluster) -> None:
     assert run_code(cluster.urls[0], code) == "True True"
 
 
+def test_a_child_has_no_error_and_continues_an_iteration(cluster: Cluster) -> None:
+    code = """
+        watch = client.config.watch(key)
+        updates = iter(watch)
+        next(updates)
+        in_child(lambda: print(watch.error, client.config.set(key, "new") and next(updates).values[key]))
+    """
+    assert run_code(cluster.urls[0], code) == "None new"
+
+
 def test_wait_async_leaves_the_loop_of_a_child_free(cluster: Cluster) -> None:
     code = """
         import asyncio

@@ -290,7 +290,7 @@ def test_a_watch_gets_the_keys_of_a_new_token(cluster, config, tmp_path):
         with pytest.raises(KengerKitError, match="does not cover"):
             watch.wait()
         file.write_text(cluster.token("wide", "read", "--read-config", "shop.", "--read-config", "rotated."))
-        eventually(lambda: watch.values, {"rotated.limit": 5}, LIMIT)
+        assert eventually(lambda: updates)[0].values == watch.values == {"rotated.limit": 5}
 
         # As after a revocation, the watch keeps its values, and keeps saying that they may be old.
         file.write_text(cluster.token("narrow-again", "read", "--read-config", "shop."))

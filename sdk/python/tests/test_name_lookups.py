@@ -56,7 +56,8 @@ def test_a_slow_lookup_is_no_outage(member, delay, cache_folder, caplog, members
     delay[0] = LOOKUP_TIMEOUT - (0.5 if is_pinned else 0)
     updates = []
 
-    view = KengerClient(members, token).config.watch("shop.", updates.append if use == "callback" else None)
+    # That timeout limits each step of a request, but no lookup.
+    view = KengerClient(members, token, timeout=3).config.watch("shop.", updates.append if use == "callback" else None)
     with contextlib.closing(view):
         if use == "callback":
             assert eventually(lambda: updates)[0].values == {"shop.port": 2}

@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Hashable
-from typing import Optional
 
 from ._children import calling_modules
 
@@ -21,20 +20,22 @@ _budgets: dict[Hashable, tuple[float, float]] = {}
 class FirstRead:
     """The one wait that all reads of a view share. It begins with the first of them."""
 
-    def __init__(self, registry: Hashable, timeout: Optional[float]) -> None:
+    def __init__(self, registry: Hashable) -> None:
+        self.is_over = False
         self._registry = registry
         self._began_at = time.monotonic()
         self._budget, _ = _budget_of(registry)
-        self._timeout = min(SHARE * self._budget, timeout or BUDGET)
 
     def seconds_left(self) -> float:
-        return self._began_at + self._timeout - time.monotonic()
+        return self._began_at + SHARE * self._budget - time.monotonic()
 
-    def note_vain_wait(self) -> None:
-        """Waits that overlap count only once."""
-        left, refill_at = _budget_of(self._registry)
-        waited = time.monotonic() - self._began_at
-        _budgets[self._registry] = max(min(left, self._budget - waited), 0), refill_at
+    def end(self, is_vain: bool) -> None:
+        """Only a wait in vain uses up the budget. Waits that overlap count once."""
+        self.is_over = True
+        if is_vain:
+            left, refill_at = _budget_of(self._registry)
+            waited = time.monotonic() - self._began_at
+            _budgets[self._registry] = max(min(left, self._budget - waited), 0), refill_at
 
 
 def refill_budget(registry: Hashable) -> None:

@@ -3,12 +3,14 @@
 A child process may serve nothing, so a follower without a callback is paused there until its state is read.
 """
 
+import _thread
 import math
 import os
 import random
 import sys
 import threading
 import time
+from collections.abc import Iterable
 from functools import partial
 from typing import Any, Callable, Generic, Optional
 
@@ -73,14 +75,16 @@ class Follower(Generic[State]):
     def wait_until_settled(self, timeout: float) -> None:
         self.wait_for(lambda: self._replica.is_settled, timeout)
 
-    def delay_read(self, timeout: Optional[float]) -> None:
-        """Waits for the first state, unless an earlier read has used up the time."""
+    def delay_read(self, limits: Iterable[Optional[float]]) -> None:
+        """Waits for the first state in these stages, unless an earlier read has used up the time."""
         replica = self._replica
-        first_read = self._first_read = self._first_read or FirstRead(replica.feed.registry, timeout)
-        if not replica.is_settled and (left := first_read.seconds_left()) > 0:
-            self.wait_until_settled(left)
-            if not (replica.current or replica.rejection):
-                first_read.note_vain_wait()
+        first_read = self._first_read = self._first_read or FirstRead(replica.feed.registry)
+        if replica.is_settled or first_read.is_over:
+            return
+
+        for limit in limits:
+            self.wait_until_settled(min(first_read.seconds_left(), limit or math.inf))
+        first_read.end(is_vain=not (replica.current or replica.rejection))
 
     def start(self) -> None:
         _running.add(self)
@@ -114,7 +118,8 @@ class Follower(Generic[State]):
             _paused.add(self)
             # The child may be the worker of a server or a task queue, which relies on the callback.
             if replica.on_change and not will_run_program():
-                new_thread("kengerkit-resume", partial(self._resume_later, os.getpid())).start()
+                # `Thread.start` would wait, and run the event loop that gevent still shares with the parent.
+                _thread.start_new_thread(self._resume_later, (os.getpid(),))
 
     def resume(self) -> None:
         """Replaces polling or a pause with threads. The inherited state may be very old, and becomes the fallback."""

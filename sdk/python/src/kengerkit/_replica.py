@@ -80,7 +80,7 @@ class Replica(Generic[State]):
 
     @property
     def error(self) -> Optional[Exception]:
-        if self.failure is None and self.fallback.newest and self.current is None:
+        if self.failure is None and self.fallback.is_accepted and self.current is None:
             return TimeoutError(NO_RESPONSE)
         return self.failure
 
@@ -195,8 +195,8 @@ class Replica(Generic[State]):
         fallback = self.fallback
         if self.current is None and not self.is_closed:
             fallback.load_file()
-            if fallback.newest and (reason := self.error):
-                fallback.warn(reason)
+            if fallback.newest:
+                fallback.warn(self.failure or NO_RESPONSE)
                 fallback.is_accepted = True
 
     def publish(self) -> None:

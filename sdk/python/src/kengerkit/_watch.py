@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any, Callable, Generic, NoReturn, Optional, TypeVar
 
 from ._cache import OFF, Cache
+from ._fallback import LOOKUP_ALLOWANCE, PATIENCE
 from ._feed import Feed
 from ._first_read import is_called_by_sdk
 from ._follower import Follower
@@ -66,17 +67,16 @@ class Watch(Generic[State, Update]):
         Raises TimeoutError, or the error of a rejected request. The view keeps trying.
         """
         insists = timeout is not None or not allow_stale
-        self._follower.wait_for(
-            partial(self._is_settled, timeout, allow_stale), self._timeout if timeout is None else timeout, insists
-        )
+        for limit in self._limits(timeout, allow_stale):
+            self._follower.wait_for(partial(self._is_settled, timeout, allow_stale), limit, insists)
         self._end_wait(allow_stale)
         return self
 
     async def wait_async(self: Self, timeout: Optional[float] = None, *, allow_stale: bool = True) -> Self:
         """As `wait`, without blocking the event loop."""
         insists = timeout is not None or not allow_stale
-        limit = self._timeout if timeout is None else timeout
-        await self._wait_for_async(partial(self._is_settled, timeout, allow_stale), limit, insists)
+        for limit in self._limits(timeout, allow_stale):
+            await self._wait_for_async(partial(self._is_settled, timeout, allow_stale), limit, insists)
         self._end_wait(allow_stale)
         return self
 
@@ -133,9 +133,15 @@ class Watch(Generic[State, Update]):
         if is_called_by_sdk():
             return self._replica.known_state()
 
-        self._follower.delay_read(self._timeout)
+        self._follower.delay_read(self._limits(None, allow_stale=True))
         self._replica.fall_back()
         return self._loaded()
+
+    def _limits(self, timeout: Optional[float], allow_stale: bool) -> Iterator[Optional[float]]:
+        """Yields the seconds of each stage of a wait. A short client timeout is no reason to use an old state."""
+        yield self._timeout if timeout is None else timeout
+        if timeout is None and allow_stale and self._replica.fallback.newest:
+            yield PATIENCE + LOOKUP_ALLOWANCE
 
     def _end_wait(self, allow_stale: bool) -> None:
         if allow_stale:
@@ -165,7 +171,8 @@ class Watch(Generic[State, Update]):
 
     def _has_news(self, seen: Optional[State]) -> bool:
         replica = self._replica
-        return replica.is_closed or replica.accepted_state() is not seen or (seen is None and bool(replica.rejection))
+        # In a forked child, the state is None again for a moment.
+        return replica.is_settled and (replica.is_closed or seen is None or replica.accepted_state() is not seen)
 
     async def _wait_for_async(
         self, is_true: Callable[[], bool], timeout: Optional[float], insists: bool = False

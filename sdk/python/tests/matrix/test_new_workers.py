@@ -107,6 +107,29 @@ def test_eventlet_serves_and_saves_although_gevent_is_imported(tmp_path, cache_f
         assert [ask() for _ in range(10)] == [[2222, 2222]] * 10
 
 
+GEVENT_FORK = """
+from gevent import monkey
+monkey.patch_all()
+import os, threading, kengerkit
+
+client = kengerkit.KengerClient.from_env()
+changed = threading.Event()
+client.config.watch("shop.", lambda update: update.values["shop.port"] == 2 and changed.set()).wait()
+if not (child := os.fork()):
+    client.config.set_or_update("shop.port", 2)
+    os._exit(0 if changed.wait(30) else 1)
+print(changed.wait(30), os.waitpid(child, 0)[1])
+"""
+
+
+def test_callbacks_run_on_both_sides_of_a_fork_under_gevent(tmp_path):
+    with Cluster(tmp_path, size=1) as cluster:
+        store(cluster, 1)
+        environment = {**os.environ, "KENGER_ENDPOINTS": cluster.api, "KENGER_TOKEN": TOKEN}
+        command = [sys.executable, "-c", GEVENT_FORK]
+        assert subprocess.check_output(command, env=environment, timeout=LIMIT) == b"True 0\n"
+
+
 GREQUESTS = """
 from gevent import monkey
 monkey.patch_all(thread=False, select=False)
