@@ -23,7 +23,7 @@ class Level(enum.IntEnum):
 
 
 def connect(cluster, token=TOKEN):
-    return KengerClient(cluster.urls, token, LIMIT).config
+    return KengerClient(cluster.urls, token, LIMIT, cache_dir="off").config
 
 
 def stored(config, key):

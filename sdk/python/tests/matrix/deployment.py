@@ -56,6 +56,7 @@ class Deployment(Processes):
             "PYTHONPYCACHEPREFIX": str(self.cluster.directory.parents[1] / "bytecode"),
             "HOME": str(self.directory),
             "TMPDIR": str(self.directory),
+            "KENGER_CACHE_DIR": str(self.directory),
             "TRAITS": traits,
             "KENGER_ENDPOINTS": self.cluster.api,
             "KENGER_TOKEN": token,
