@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use kenger_types::{NamespaceName, Node, Revision, ServiceVersion, Split};
+use kenger_types::standing::Standings;
+use kenger_types::{NamespaceName, Node, Revision, Split};
 
 use crate::routing::Router;
 
@@ -22,11 +23,10 @@ impl RegistryCopy {
         self.0.read_all_namespaces(|view| view.names().cloned().collect()).unwrap_or_default()
     }
 
-    /// Returns the versions of a namespace that rollouts have rejected.
-    pub fn rejected_versions(&self, name: &NamespaceName) -> Vec<ServiceVersion> {
-        let rejected =
-            self.0.read_all_namespaces(|view| Some(view.namespace(name)?.rejected_versions().to_vec()));
-        rejected.flatten().unwrap_or_default()
+    /// Returns which versions of a namespace may serve.
+    pub fn standings(&self, name: &NamespaceName) -> Standings {
+        let standings = self.0.read_all_namespaces(|view| Some(view.namespace(name)?.standings()));
+        standings.flatten().unwrap_or_default()
     }
 
     /// Returns the split of a namespace, and its online nodes.

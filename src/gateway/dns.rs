@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use kenger_adapters::dns::{Config, Pool, Server, Source};
 use kenger_gateway::{RegistryCopy, RunError};
-use kenger_types::{NamespaceName, Revision, ServiceVersion};
+use kenger_types::standing::Standings;
+use kenger_types::{NamespaceName, Revision};
 use tokio_util::sync::CancellationToken;
 
 /// A replaced process keeps responding for this long, until its successor has bound the address.
@@ -62,7 +63,7 @@ impl Source for GatewaySource {
         self.0.online_nodes(name).map(|(split, nodes)| Pool { split, nodes })
     }
 
-    fn rejected_versions(&self, name: &NamespaceName) -> Vec<ServiceVersion> {
-        self.0.rejected_versions(name)
+    fn standings(&self, name: &NamespaceName) -> Standings {
+        self.0.standings(name)
     }
 }

@@ -46,6 +46,9 @@ class Service:
                 self.end_headers()
                 self.wfile.write(version.encode())
 
+            def do_POST(self):
+                self.do_GET()
+
             def log_message(self, *_):
                 pass
 

@@ -2,7 +2,8 @@
 
 use kenger_api::adapter::{Candidate, FoldedWeights, View};
 use kenger_cluster::state::{NamespaceRecord, NodeRecord};
-use kenger_types::{NodeStatus, Share, Split, Weight};
+use kenger_types::standing::Standing;
+use kenger_types::{NodeStatus, Split, Weight};
 
 use crate::node_data::NodeData;
 use crate::weight::{self, ClientWeight};
@@ -15,8 +16,8 @@ pub(crate) struct Instance<'a> {
     listed_weight: u32,
     /// The split has no share for its version.
     lacks_share: bool,
-    /// See [`NamespaceRecord::rejects`]. It is no fallback, because clients would send it writes.
-    is_rejected: bool,
+    /// Its version has a share or is a fallback, or it is an RPC port without a version.
+    may_serve: bool,
 }
 
 impl Instance<'_> {
@@ -65,13 +66,20 @@ pub(crate) fn instances<'a>(view: &'a View, namespace: &NamespaceRecord) -> Vec<
 /// have asked to be removed after a failure.
 pub(crate) fn with_portless<'a>(view: &'a View, namespace: &NamespaceRecord) -> Vec<Instance<'a>> {
     let split = namespace.split.as_deref();
-    let instance = |node: &'a NodeRecord| Instance {
-        node,
-        data: NodeData::of(node),
-        weight: Weight::ZERO,
-        listed_weight: 0,
-        lacks_share: split.is_some_and(|split| split.shares.of(Candidate::from(node).version) == Share::NONE),
-        is_rejected: namespace.rejects(Candidate::from(node).version),
+    let standings = view.standings(namespace);
+    let instance = |node: &'a NodeRecord| {
+        let data = NodeData::of(node);
+        let version = Candidate::from(node).version;
+        let standing = standings.of(version);
+        let follows_host = data.rpc_only && version.is_empty() && standing == Standing::Withheld;
+        Instance {
+            node,
+            data,
+            weight: Weight::ZERO,
+            listed_weight: 0,
+            lacks_share: standing != Standing::HasShare,
+            may_serve: standing.may_serve() || follows_host,
+        }
     };
     let mut all: Vec<_> = view.nodes(namespace).map(|node| instance(node)).collect();
     weigh(split, all.iter_mut().collect(), NodeRecord::weight);
@@ -86,8 +94,7 @@ pub(crate) fn with_portless<'a>(view: &'a View, namespace: &NamespaceRecord) -> 
 
 /// Divides the traffic among a group of instances.
 pub(crate) fn weigh(split: Option<&Split>, group: Vec<&mut Instance<'_>>, own: fn(&NodeRecord) -> Weight) {
-    let weight =
-        |instance: &Instance<'_>| if instance.is_rejected { Weight::ZERO } else { own(instance.node) };
+    let weight = |instance: &Instance<'_>| if instance.may_serve { own(instance.node) } else { Weight::ZERO };
     let candidates: Vec<_> =
         group.iter().map(|it| Candidate { weight: weight(it), ..it.node.into() }).collect();
     let weights = effective_weights(split, &candidates);

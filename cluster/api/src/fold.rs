@@ -38,21 +38,22 @@ struct Group<'a> {
 pub struct FoldedWeights(HashMap<NodeId, Weight>);
 
 impl FoldedWeights {
-    /// Returns `None` if all nodes have their own weights: there is no split, or no node of a version with a share takes traffic.
-    /// A rejected version always has 0, because these clients would send it writes.
+    /// Returns `None` if there is no split. A version that [may not serve](kenger_types::standing::Standing::may_serve) always has 0.
     pub(crate) fn new(state: &Registry, namespace: &NamespaceRecord) -> Option<Self> {
         let split = namespace.split.as_ref()?;
+        let standings = state.standings(namespace);
         let nodes = state.candidates_of(namespace.id);
-        let (rejected, others): (Vec<_>, Vec<_>) = nodes
+        let nodes: Vec<_> = nodes
             .iter()
             .map(|node| Candidate::from(&**node))
-            .partition(|node| namespace.rejects(node.version));
+            .filter(|node| standings.of(node.version).may_serve())
+            .collect();
 
-        let own_weights = || Self(others.iter().map(|node| (node.id, node.weight)).collect());
-        Self::of_candidates(split, &others).or_else(|| (!rejected.is_empty()).then(own_weights))
+        let own_weights = || Self(nodes.iter().map(|node| (node.id, node.weight)).collect());
+        Some(Self::of_candidates(split, &nodes).unwrap_or_else(own_weights))
     }
 
-    /// Returns `None` if no node of a version with a share takes traffic: then all nodes have their own weights.
+    /// `nodes` are those whose version may serve. Returns `None` if none with a share takes traffic: then they have their own weights.
     pub fn of_candidates(split: &Split, nodes: &[Candidate<'_>]) -> Option<Self> {
         let mut groups: Vec<_> = split
             .shares

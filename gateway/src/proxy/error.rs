@@ -106,9 +106,9 @@ impl ProxyError {
             ProxyError::NoNode(NoNodeReason::NoSuchNamespace) => {
                 (6, "no_such_namespace", StatusCode::SERVICE_UNAVAILABLE)
             }
-            ProxyError::NoNode(NoNodeReason::NoNodes | NoNodeReason::OnlyRejected) => {
-                (7, "no_nodes", StatusCode::SERVICE_UNAVAILABLE)
-            }
+            ProxyError::NoNode(
+                NoNodeReason::NoNodes | NoNodeReason::OnlyStandby | NoNodeReason::OnlyRejected,
+            ) => (7, "no_nodes", StatusCode::SERVICE_UNAVAILABLE),
             ProxyError::NoNode(NoNodeReason::AllOffline) => {
                 (8, "no_node_online", StatusCode::SERVICE_UNAVAILABLE)
             }
@@ -188,6 +188,7 @@ impl ProxyError {
             ProxyError::NoNode(NoNodeReason::AllClaimed) => {
                 "the process of each node has ended, and another service has its address"
             }
+            ProxyError::NoNode(NoNodeReason::OnlyStandby) => "only a version on standby is running",
             ProxyError::NoNode(NoNodeReason::OnlyRejected) => {
                 "only a version that was rolled back is running, and it gets no writes"
             }

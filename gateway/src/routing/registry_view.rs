@@ -14,9 +14,9 @@ use kenger_types::feed::{Change, ChangeEvent, FeedExtension, NamespaceExtension,
 use kenger_types::policy::Policy;
 use kenger_types::resource::{Kind, Resource};
 use kenger_types::rollout_options::RolloutOptions;
+use kenger_types::standing::Standings;
 use kenger_types::{
     ClusterId, Extended, FeedDigest, HealthPath, Namespace, NamespaceName, Node, NodeStatus, Revision,
-    ServiceVersion,
 };
 
 use super::nodes::endpoint::Address;
@@ -76,8 +76,8 @@ impl NamespaceView {
         &self.extension.rollout_options
     }
 
-    pub(crate) fn rejected_versions(&self) -> &[ServiceVersion] {
-        &self.extension.rejected_versions
+    pub(crate) fn standings(&self) -> Standings {
+        Standings::new(&self.namespace, &self.extension, self.policy.as_ref().map(|policy| &policy.spec))
     }
 
     /// Returns the node's own health path, or else that of the namespace.

@@ -61,10 +61,13 @@ def wire_node(given):
 def test_picks_follow_the_contract(case, monkeypatch):
     namespace = {"name": "web", "rollout": case.get("rollout")}
     if "shares" in case:
-        namespace["split"] = {"shares": case["shares"]}
+        namespace["split"] = {"shares": case["shares"], "rules": case.get("rules", [])}
     nodes = list(map(wire_node, case["nodes"]))
     extensions = {"web": case.get("extension", {})}
-    snapshot = event("snapshot", 1, namespaces=[namespace], nodes=nodes, namespace_extensions=extensions)
+    resources = [{"kind": "policy", "name": "web", "spec": case["policy"]}] if "policy" in case else []
+    snapshot = event(
+        "snapshot", 1, namespaces=[namespace], nodes=nodes, namespace_extensions=extensions, resources=resources
+    )
     points = ((n + 0.5) / PICKS for n in range(PICKS))
     monkeypatch.setattr(discovery, "_random", SimpleNamespace(random=points.__next__))
 

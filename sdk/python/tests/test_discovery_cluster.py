@@ -57,7 +57,8 @@ def test_picks_follow_the_registry(cluster):
 
         cluster.ctl("split", "set", "shop", "v2=100")
         expect(view, 2)
-        assert view.pick(exclude=[view.pick()]).address == "127.0.0.1:1"
+        with pytest.raises(NoNodeError, match="on standby"):
+            view.pick(exclude=[view.pick()])
         cluster.ctl("split", "set", "shop", "v1=90", "v2=10")
         expect(view, 1, 2)
 

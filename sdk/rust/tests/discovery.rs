@@ -82,22 +82,35 @@ async fn the_view_resumes_on_another_member() {
 }
 
 #[tokio::test]
-async fn a_split_holds_a_version_until_the_others_are_excluded() {
+async fn a_held_version_is_a_fallback_while_the_policy_has_automatic_rollouts() {
     let at = "2026-01-02T03:04:05.678Z";
     let split = json!({"type": "namespace_put", "namespace": {
         "id": 1, "name": "demo", "description": "", "health_path": "/", "created_at": at, "updated_at": at,
         "mod_revision": 6, "split": {"shares": {"v2": 100}, "sticky": null, "rules": [], "salt": 0}
     }});
-    let member =
-        Member::answering(open(&[snapshot(5, &[node(1, "v1"), node(2, "v2")]), change(6, &split)])).await;
-    let discovery = discover(&client(&[&member]));
+    let policy = json!({"kind": "policy", "name": "demo", "ns": "demo", "spec": {"rollout": {"auto": true}},
+        "created_at": at, "updated_at": at, "mod_revision": 7});
+    let events = [
+        snapshot(5, &[node(1, "v1"), node(2, "v2")]),
+        change(6, &split),
+        event("change", &json!({"revision": 7, "changes": [], "resources": [policy]})),
+        change(8, &split),
+        event(
+            "change",
+            &json!({"revision": 9, "changes": [], "deleted_resources": [{"kind": "policy", "name": "demo"}]}),
+        ),
+    ];
 
-    reach(&discovery, 6).await;
-    assert_eq!(picked(&discovery), [2]);
-    let mut failed = vec![discovery.pick().unwrap()];
-    failed.push(discovery.pick_except(&failed).unwrap());
-    assert_eq!(failed[1].port.get(), 1);
-    assert_eq!(discovery.pick_except(&failed), None);
+    for (revision, count, fallback) in [(6, 2, None), (7, 3, Some(1)), (8, 4, Some(1)), (9, 5, None)] {
+        let member = Member::answering(open(&events[..count])).await;
+        let discovery = discover(&client(&[&member]));
+        reach(&discovery, revision).await;
+        assert_eq!(member.seen()[0].header("x-kenger-resources"), Some("policy"));
+
+        assert_eq!(picked(&discovery), [2]);
+        let failed = [discovery.pick().unwrap()];
+        assert_eq!(discovery.pick_except(&failed).map(|node| node.port.get()), fallback, "at {revision}");
+    }
 }
 
 #[tokio::test]

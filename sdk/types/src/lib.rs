@@ -62,6 +62,7 @@ mod schema;
 pub mod silence;
 pub mod size;
 pub mod split;
+pub mod standing;
 pub mod step_report;
 pub mod text;
 pub mod time;

@@ -51,7 +51,7 @@ impl Directory {
         }
 
         // Both may contain dots. The longest namespace wins.
-        let found = self.pool(name).map(|pool| targets(&self.without_rejected(pool))).or_else(|| {
+        let found = self.pool(name).map(|pool| targets(&self.without_withheld(pool))).or_else(|| {
             name.match_indices('.')
                 .find_map(|(dot, _)| of_version(self.pool(&name[dot + 1..])?, &name[..dot]))
         });
@@ -59,12 +59,10 @@ impl Directory {
         found
     }
 
-    /// A rejected version is no fallback, because clients would send it writes.
-    fn without_rejected(&self, mut pool: Pool) -> Pool {
-        let rejected = pool.nodes.first().map(|node| self.source.rejected_versions(&node.ns));
-        for version in rejected.unwrap_or_default() {
-            pool.nodes.retain(|node| candidate(node).version != version.as_str());
-        }
+    /// Keeps the versions that have a share or are a fallback.
+    fn without_withheld(&self, mut pool: Pool) -> Pool {
+        let standings = pool.nodes.first().map(|node| self.source.standings(&node.ns)).unwrap_or_default();
+        pool.nodes.retain(|node| standings.of(candidate(node).version).may_serve());
         pool
     }
 

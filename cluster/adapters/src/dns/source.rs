@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use kenger_api::adapter::Registry;
-use kenger_types::{NamespaceName, Node, Revision, ServiceVersion, Split};
+use kenger_types::standing::Standings;
+use kenger_types::{NamespaceName, Node, Revision, Split};
 
 /// A copy of the registry. It must keep its last state while the cluster has no leader.
 pub trait Source: Send + Sync + 'static {
@@ -14,9 +15,9 @@ pub trait Source: Send + Sync + 'static {
 
     fn pool(&self, name: &NamespaceName) -> Option<Pool>;
 
-    /// Returns the versions of a namespace that rollouts have rejected.
-    fn rejected_versions(&self, _name: &NamespaceName) -> Vec<ServiceVersion> {
-        Vec::new()
+    /// Returns which versions of a namespace may serve.
+    fn standings(&self, _name: &NamespaceName) -> Standings {
+        Standings::default()
     }
 }
 
@@ -49,8 +50,7 @@ impl Source for Registry {
         })
     }
 
-    fn rejected_versions(&self, name: &NamespaceName) -> Vec<ServiceVersion> {
-        let extension = self.view().and_then(|view| Some(view.namespace(name).ok()??.extension()));
-        extension.unwrap_or_default().rejected_versions
+    fn standings(&self, name: &NamespaceName) -> Standings {
+        self.view().and_then(|view| Some(view.standings(view.namespace(name).ok()??))).unwrap_or_default()
     }
 }

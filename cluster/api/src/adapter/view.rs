@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use kenger_cluster::state::{ConfigRecord, NamespaceRecord, NodeRecord, State};
 use kenger_types::api::NodeAddress;
+use kenger_types::standing::Standings;
 use kenger_types::{ApiError, ConfigKey, ErrorCode, NamespaceId, NamespaceName, Revision};
 
 use super::Result;
@@ -40,6 +41,10 @@ impl View {
     pub fn namespace(&self, name: &NamespaceName) -> Result<Option<&NamespaceRecord>> {
         self.caller.as_ref().map(|caller| caller.check_read(name)).transpose()?;
         Ok(self.state.namespace(name).map(Arc::as_ref))
+    }
+
+    pub fn standings(&self, namespace: &NamespaceRecord) -> Standings {
+        self.state.standings(namespace)
     }
 
     /// Returns the registered nodes of a namespace, ordered by host and port.

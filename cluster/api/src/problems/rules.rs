@@ -13,6 +13,7 @@ use kenger_types::problem::{Problem, Subject};
 use kenger_types::reason::{self, Reason, code};
 use kenger_types::resource::Kind;
 use kenger_types::route::{Route, namespaces_in_maintenance};
+use kenger_types::standing::Standing;
 use kenger_types::text::shell_word;
 use kenger_types::{NamespaceName, NodeStatus, Timestamp};
 
@@ -180,11 +181,14 @@ pub(super) fn of_addresses(gateways: &Gateways) -> Vec<Problem> {
 fn why_unserved(state: &State, ns: &NamespaceName, gateways: &[&WithDiagnostics<Gateway>]) -> Option<Reason> {
     let is_weighted = |node: &NodeRecord| node.own_weight().get() > 0 && !node.declared.is_not_serving;
     let namespace = state.namespace(ns)?;
-    let is_rejected = |node: &NodeRecord| namespace.rejects(node.version().as_str());
+    let standings = state.standings(namespace);
+    let standing = |node: &NodeRecord| standings.of(node.version().as_str());
 
     let mut cause = None;
-    for node in
-        state.candidates_of(namespace.id).iter().filter(|node| is_weighted(node) && !is_rejected(node))
+    for node in state
+        .candidates_of(namespace.id)
+        .iter()
+        .filter(|node| is_weighted(node) && standing(node).may_serve())
     {
         let is_online = node.status == NodeStatus::Online;
         if is_online && gateways.is_empty() {
@@ -204,13 +208,17 @@ fn why_unserved(state: &State, ns: &NamespaceName, gateways: &[&WithDiagnostics<
         }
     }
 
-    let only_rejected = || {
+    let only_held = || {
         let node = state
             .nodes_of(namespace.id)
-            .find(|node| node.status == NodeStatus::Online && is_rejected(node))?;
-        Some(reason::only_rejected(ns, shell_word(node.version().label())))
+            .find(|node| node.status == NodeStatus::Online && !standing(node).may_serve())?;
+        let version = node.version();
+        Some(match standing(node) {
+            Standing::Rejected => reason::only_rejected(ns, shell_word(version.label())),
+            _ => reason::only_standby(ns, shell_word(version.label())),
+        })
     };
-    Some(cause.or_else(only_rejected).unwrap_or_else(reason::no_weighted_node))
+    Some(cause.or_else(only_held).unwrap_or_else(reason::no_weighted_node))
 }
 
 pub(super) fn of_certificate(status: &CertificateStatus, now: Timestamp) -> Option<Problem> {

@@ -33,7 +33,7 @@ async fn clients_that_poll_get_weights_with_the_same_shares() {
     let nodes = async || weights(&server.get("/api/upstream/sync").await.json["data"]["web"]["nodes"]);
     assert_eq!(nodes().await, [(1, 9_900), (2, 9_900), (3, 9_900), (10, 300)]);
     set(&server, json!({"v3": 100})).await;
-    assert_eq!(nodes().await, [(1, 100), (2, 100), (3, 100), (10, 100)], "no node has the version v3");
+    assert_eq!(nodes().await, [(1, 0), (2, 0), (3, 0), (10, 0)], "v1 and v2 are no fallback");
     server.stop().await;
 }
 

@@ -122,11 +122,8 @@ impl Scope<'_> {
         if self.nodes.iter().any(serves) {
             return Ok(shares);
         }
-        let text = "No version with a share has a node online, so all nodes would serve. Start a node first.";
-        Err(self
-            .language
-            .of(text, "有流量的版本都没有在线节点，所有节点都会接收请求。请先启动节点。")
-            .to_owned())
+        let text = "No version with a share has a node online. Start a node first.";
+        Err(self.language.of(text, "有流量的版本都没有在线节点。请先启动节点。").to_owned())
     }
 
     /// Returns the shares in percent: those of the split, or else by the weights of the nodes. Versions without one are empty.

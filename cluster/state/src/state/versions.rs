@@ -3,8 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use kenger_types::policy::Policy;
+use kenger_types::resource::ResourceKey;
 use kenger_types::rollout::RolloutState;
 use kenger_types::split::OTHER_VERSIONS;
+use kenger_types::standing::Standings;
 use kenger_types::version_check::VersionCheck;
 use kenger_types::{Invalid, NamespaceId, NamespaceName, NodeStatus, ServiceVersion};
 
@@ -19,6 +22,13 @@ impl State {
             *weights.entry(node.version()).or_default() += u64::from(node.weight().get());
         }
         weights
+    }
+
+    /// Returns which versions of a namespace may serve. Not for `apply`, which does not know policies.
+    pub fn standings(&self, namespace: &NamespaceRecord) -> Standings {
+        let key = ResourceKey::of::<Policy>(namespace.name.as_str()).ok();
+        let policy = key.and_then(|key| self.resource_record(&key));
+        Standings::new(&namespace.view(), &namespace.extension(), policy.map(|policy| &policy.spec))
     }
 
     /// Returns the version with the largest share. Of those that get requests by their weights, it prefers the winner of the last

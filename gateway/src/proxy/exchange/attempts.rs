@@ -90,9 +90,11 @@ impl<'a> Attempts<'a> {
         }
 
         match table.serving {
-            Serving::Unavailable(why) => return Err(ProxyError::NoNode(why)),
+            Serving::Unavailable(why) if !table.serves_by_rule(&self.choice) => {
+                return Err(ProxyError::NoNode(why));
+            }
             Serving::Panic => client.counters().panic_picks.increment(),
-            Serving::Normal => {}
+            Serving::Normal | Serving::Unavailable(_) => {}
         }
         client.worker.retry_budget.borrow_mut().deposit();
         if table.ignores_split {

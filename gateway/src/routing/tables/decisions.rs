@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use kenger_types::Reason;
 use kenger_types::rollout::{Rollout, RolloutState};
+use kenger_types::standing::{Standing, Standings};
 use kenger_types::{Revision, ServiceVersion, Share, Shares, Split};
 use serde::{Deserialize, Serialize};
 
@@ -33,10 +34,11 @@ pub(super) struct Decisions {
     /// The last rollout, which may have ended.
     rollout: Option<Arc<Rollout>>,
     stop: Option<LocalStop>,
-    /// Also those of earlier rollouts. Members of release 0.6 name none.
-    pub(super) rejected: Vec<ServiceVersion>,
+    pub(super) standings: Standings,
     /// The positions in the split of the [awaited](super::selection::Candidate::is_awaited) versions.
     pub(super) awaited: BTreeSet<usize>,
+    /// The [outgoing](super::selection::Candidate::is_outgoing) versions.
+    pub(super) outgoing: BTreeSet<String>,
 }
 
 impl Decisions {
@@ -70,7 +72,7 @@ impl Decisions {
     }
 
     pub(super) fn role(&self, version: &str) -> Role {
-        if self.rejected.iter().any(|rejected| rejected.as_str() == version) {
+        if self.standings.of(version) == Standing::Rejected {
             return Role::Rejected;
         }
         let (Some(rollout), Some(side)) = (&self.rollout, self.side(version)) else { return Role::Other };
@@ -79,6 +81,15 @@ impl Decisions {
             Side::New if rollout.state.is_active() && self.stop.is_none() => Role::Canary,
             Side::New if rollout.state != RolloutState::Done => Role::Rejected,
             Side::Old | Side::New => Role::Proven,
+        }
+    }
+
+    /// Forgets the outgoing versions once a version with a share has started.
+    pub(super) fn end_handover(&mut self, shares: &[Share]) {
+        let has_started =
+            |(position, share): (usize, &Share)| *share > Share::NONE && !self.awaited.contains(&position);
+        if shares.iter().enumerate().any(has_started) {
+            self.outgoing.clear();
         }
     }
 

@@ -112,7 +112,7 @@ impl Selection {
         match self {
             Self::Nothing => false,
             Self::ByShares(rules) => node.position.is_some_and(|position| rules[position].selects(node)),
-            Self::Held(role, rule) => node.is_held() && node.role == *role && rule.selects(node),
+            Self::Held(role, rule) => stands_by(node, *role) && rule.selects(node),
         }
     }
 
@@ -132,8 +132,12 @@ fn standby(candidates: &[Candidate<'_>], panic_percent: u16) -> Option<Pool> {
         .any(|node| node.is_usable() && !node.is_held() && !node.is_awaited && node.accepts_connections);
     let roles = Role::ALL.into_iter().filter(|role| *role == Role::Stable || !is_share_served);
     let pools = roles.filter_map(|role| {
-        let nodes = candidates.iter().filter(|node| node.is_held() && node.role == role);
+        let nodes = candidates.iter().filter(|node| stands_by(node, role));
         Pool::new(Share::NONE, nodes, panic_percent)
     });
     pools.min_by_key(|pool| pool.condition == Condition::Unreachable)
+}
+
+fn stands_by(node: &Candidate<'_>, role: Role) -> bool {
+    node.is_held() && node.role == role && !node.is_only_for_rules()
 }

@@ -33,6 +33,8 @@ pub(crate) enum NoNodeReason {
     AllWeightsZero,
     /// See [`Presence::Claimed`].
     AllClaimed,
+    /// Only versions that are no fallback could serve.
+    OnlyStandby,
     /// Only a rejected version could serve, and the request is a write. No table has this reason.
     OnlyRejected,
 }
@@ -122,12 +124,24 @@ pub(crate) struct Candidate<'a> {
     pub(crate) role: Role,
     /// Its version got a share before it was started, and has not served since. It takes over when it is ready.
     pub(crate) is_awaited: bool,
+    /// It is held, and no fallback: it gets only the requests of a rule.
+    pub(crate) is_withheld: bool,
+    /// Its version has lost its share to versions that are all awaited. It keeps its requests until one of them has started.
+    pub(crate) is_outgoing: bool,
 }
 
 impl Candidate<'_> {
-    /// Returns whether the node has started, and is neither stopping, gone nor rejected.
+    /// Returns whether the node has started, and is neither stopping, gone, rejected nor only for testers.
     pub(super) fn is_ready(&self) -> bool {
-        self.is_usable() && !self.is_draining && !self.is_rejected() && self.health <= Health::Unhealthy
+        self.is_usable()
+            && !self.is_draining
+            && !self.is_rejected()
+            && !self.is_only_for_rules()
+            && self.health <= Health::Unhealthy
+    }
+
+    pub(super) fn is_only_for_rules(&self) -> bool {
+        self.is_withheld && !self.is_outgoing
     }
 
     /// Returns whether it may get a request at all.

@@ -87,7 +87,7 @@ pub(crate) struct Table {
     /// Draining, ejected and doubted nodes, and nodes with a worse health. A request that failed on all endpoints is sent to them: a node may have
     /// recovered a moment ago, and a draining node may still serve.
     reserve: Box<[Backend]>,
-    /// Held nodes. They get a request if all others refuse connections.
+    /// Held nodes that are a fallback. They get a request if all others refuse connections.
     held: Box<[Backend]>,
 }
 
@@ -117,6 +117,24 @@ impl Table {
         }
     }
 
+    /// Lets the rules of the split reach withheld versions in a table without endpoints.
+    pub(super) fn with_testers(
+        self,
+        panic_percent: u16,
+        split: Option<&RoutingSplit>,
+        balancing: &Balancing,
+        candidates: &[Candidate<'_>],
+    ) -> Self {
+        let Some(split) = split else { return self };
+        let withheld: Vec<_> = candidates.iter().filter(|candidate| candidate.is_withheld).copied().collect();
+        Self {
+            affinity: balancing.affinity,
+            chooser: Some(Arc::clone(&split.chooser)),
+            demanded: demanded(split, panic_percent, balancing, &withheld),
+            ..self
+        }
+    }
+
     /// Builds a table from all nodes of a namespace.
     pub(crate) fn build(
         revision: Revision,
@@ -129,18 +147,12 @@ impl Table {
         let selection = Selection::new(&shares, candidates, panic_percent);
         let selected: Vec<_> = candidates.iter().filter(|candidate| selection.selects(candidate)).collect();
         if selected.is_empty() {
-            let is_any_online = candidates
-                .iter()
-                .any(|candidate| matches!(candidate.presence, Presence::Online | Presence::Doubted));
-            let is_any_claimed =
-                candidates.iter().any(|node| node.presence == Presence::Claimed && node.weight > 0);
-            let why = match (candidates.is_empty(), is_any_online) {
-                (true, _) => NoNodeReason::NoNodes,
-                _ if is_any_claimed => NoNodeReason::AllClaimed,
-                (false, false) => NoNodeReason::AllOffline,
-                (false, true) => NoNodeReason::AllWeightsZero,
-            };
-            return Self::unavailable(revision, why);
+            return Self::unavailable(revision, why_unavailable(candidates)).with_testers(
+                panic_percent,
+                split,
+                balancing,
+                candidates,
+            );
         }
         let ignores_split = selected.iter().any(|candidate| candidate.is_held());
         let shares = if ignores_split { vec![Share::ALL] } else { shares };
@@ -155,6 +167,7 @@ impl Table {
         let spare = |is_held: bool| {
             let spare = candidates.iter().filter(|candidate| {
                 candidate.is_usable()
+                    && !candidate.is_withheld
                     && (candidate.is_held() && candidate.role != Role::Stable) == is_held
                     && (candidate.is_ejected || !selection.selects(candidate))
             });
@@ -278,6 +291,11 @@ impl Table {
         groups.iter().flat_map(|group| &group.backends).filter(|backend| !backend.endpoint.is_unreachable())
     }
 
+    /// Returns whether a rule demands a version that can serve, even if no other can.
+    pub(crate) fn serves_by_rule(&self, choice: &Choice) -> bool {
+        self.demanded_group(choice).is_some()
+    }
+
     fn demanded_group(&self, choice: &Choice) -> Option<&Group> {
         let Choice::Version(version) = choice else { return None };
         self.demanded.iter().find(|demanded| demanded.version == *version).map(|demanded| &demanded.group)
@@ -343,6 +361,22 @@ impl Table {
         let place = choice.place().unwrap_or_else(|| random.u16(..Share::ALL.get()));
         let (_, group) = self.places.iter().find(|(end, _)| place < *end)?;
         self.groups.get(*group)
+    }
+}
+
+/// Returns why none of the nodes serves.
+fn why_unavailable(candidates: &[Candidate<'_>]) -> NoNodeReason {
+    let is_online = |node: &Candidate<'_>| matches!(node.presence, Presence::Online | Presence::Doubted);
+    if candidates.is_empty() {
+        NoNodeReason::NoNodes
+    } else if candidates.iter().any(|node| node.presence == Presence::Claimed && node.weight > 0) {
+        NoNodeReason::AllClaimed
+    } else if candidates.iter().any(|node| node.is_withheld && node.is_usable()) {
+        NoNodeReason::OnlyStandby
+    } else if candidates.iter().any(is_online) {
+        NoNodeReason::AllWeightsZero
+    } else {
+        NoNodeReason::AllOffline
     }
 }
 

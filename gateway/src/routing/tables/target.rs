@@ -14,6 +14,7 @@ use std::time::Duration;
 use kenger_types::gateway::{IneffectiveCheck, NodeUse};
 use kenger_types::metadata::UNHEALTHY_KEY;
 use kenger_types::reason::{self, Reason};
+use kenger_types::standing::Standing;
 use kenger_types::{HealthPath, Node, NodeStatus};
 use tokio::time::Instant;
 
@@ -430,6 +431,8 @@ impl Target {
             accepts_connections: self.accepts_connections(),
             side: decisions.side(version),
             role: decisions.role(version),
+            is_withheld: position.is_none() && decisions.standings.of(version) == Standing::Withheld,
+            is_outgoing: decisions.outgoing.contains(version),
             is_awaited: position.is_some_and(|position| decisions.awaited.contains(&position)),
         }
     }

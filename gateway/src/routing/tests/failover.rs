@@ -66,10 +66,23 @@ impl Sim {
 async fn stable_keeps_its_share_until_it_refuses_connections() {
     for (decision, percent) in decisions() {
         let mut sim = Sim::decided(&[1, 10, 11], decision.clone()).await;
+        sim.enable_auto_rollouts();
         for (result, expected) in [(BROKEN, percent), (HANGING, percent), (REFUSED, 100), (BROKEN, percent)] {
             sim.respond(&[1], result.clone()).await;
             assert_eq!(sim.canary_percent(), expected, "{result:?} after {decision:?}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_automatic_rollouts_a_new_version_without_a_share_is_no_fallback() {
+    for decision in [shares(r#""v1": 100"#), shares(&with_canary(0)), rollout_in(RolloutState::Waiting, 0)] {
+        let mut sim = Sim::decided(&[1, 10], decision.clone()).await;
+        sim.respond(&[1], REFUSED).await;
+        assert_eq!(sim.ports(), [1], "{decision:?}");
+
+        sim.apply(vec![put(Node { weight: kenger_types::Weight::ZERO, ..versioned(1) })]);
+        assert_eq!(sim.table("demo").serving, Serving::Unavailable(NoNodeReason::OnlyStandby));
     }
 }
 
@@ -113,6 +126,7 @@ async fn the_shares_stay_if_both_versions_fail_their_checks() {
 #[tokio::test(start_paused = true)]
 async fn a_rolled_back_version_is_the_last_resort() {
     let mut sim = Sim::decided(&[1, 10, 100], rollout_in(RolloutState::RolledBack, 0)).await;
+    sim.enable_auto_rollouts();
     let table = sim.table("demo");
     let retried = || {
         let backend =

@@ -26,6 +26,11 @@ pub(super) fn shares(shares: &str) -> Change {
 }
 
 impl Sim {
+    /// Makes the versions that the split does not name a fallback.
+    pub(super) fn enable_auto_rollouts(&mut self) {
+        self.set_policy(&serde_json::json!({"rollout": {"auto": true}}));
+    }
+
     /// Returns the requests of 100,000 that each port gets.
     pub(super) fn traffic(&self, choice: &Choice) -> BTreeMap<u16, u32> {
         let (table, mut random) = (self.table("demo"), fastrand::Rng::with_seed(1));
@@ -68,6 +73,7 @@ async fn the_share_of_a_version_without_healthy_nodes_goes_to_the_others() {
 #[tokio::test(start_paused = true)]
 async fn held_nodes_serve_only_if_no_other_can() {
     let mut sim = Sim::new(vec![versioned(1), versioned(10)]);
+    sim.enable_auto_rollouts();
     sim.pass(SECOND * 20).await;
     sim.apply(vec![shares(r#""v1": 100"#)]);
     assert_eq!((sim.ports(), sim.table("demo").ignores_split), (vec![1], false));
@@ -98,6 +104,14 @@ async fn a_new_version_takes_over_when_it_is_ready() {
     sim.apply(vec![shares(r#""v2": 100"#), put(versioned(10))]);
     assert_eq!(sim.ports(), [1], "v2 was not checked yet");
     sim.pass(SECOND).await;
+    assert_eq!(sim.ports(), [10]);
+
+    sim.endpoint(10).record_connect_error(ErrorKind::ConnectionRefused);
+    let table = sim.table("demo");
+    let retried =
+        table.pick(&mut fastrand::Rng::with_seed(1), &Choice::Random, None, |tried| tried.port.get() == 10);
+    assert!(retried.is_none(), "v1 is no fallback");
+    sim.router.update_reachability();
     assert_eq!(sim.ports(), [10]);
 }
 

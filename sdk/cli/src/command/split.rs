@@ -61,7 +61,7 @@ async fn set(client: &Client, args: SplitSetArgs, output: Output) -> Result<(), 
     gateway::confirm(client, wait, &body.ns, output).await
 }
 
-/// Fails if no node belongs to a version with a share: all nodes would serve, also those of versions that have failed.
+/// Fails if no node belongs to a version with a share: requests would fail, or go to a fallback.
 async fn check_nodes(client: &Client, body: &SplitSet) -> Result<(), CommandError> {
     let query =
         NodeQuery { ns: Some(body.ns.clone()), status: Some(NodeStatus::Online), ..NodeQuery::default() };
@@ -73,8 +73,8 @@ async fn check_nodes(client: &Client, body: &SplitSet) -> Result<(), CommandErro
     let online: BTreeSet<_> =
         nodes.iter().map(|node| version_label(node.metadata.version().unwrap_or_default())).collect();
     Err(CommandError::Conflict(format!(
-        "no version with a share has a node online in {:?}, so all nodes would serve; start a node first, or \
-         correct the version (online: {})",
+        "no version with a share has a node online in {:?}; start a node first, or correct the version \
+         (online: {})",
         body.ns,
         Vec::from_iter(online).join(", ")
     )))

@@ -56,12 +56,14 @@ class _Standing(enum.IntEnum):
     """The order in which versions serve. All but the first are held, and follow the order of gateways."""
 
     HAS_SHARE = enum.auto()
-    #: The old version of the last rollout, or the new one if the rollout is done.
+    #: The old version of the last rollout. With automatic rollouts, also the new one once it is done.
     PROVEN = enum.auto()
+    #: With automatic rollouts, the new version of a rollout before its first step.
     CANARY = enum.auto()
-    OTHER = enum.auto()
-    #: It was rolled back or aborted. It never serves, because the call may be a write.
-    REJECTED = enum.auto()
+    #: With automatic rollouts, any other version that the split does not name.
+    UNNAMED = enum.auto()
+    #: It is no fallback, or it was rolled back or aborted. It never serves, because the call may be a write.
+    WITHHELD = enum.auto()
 
 
 class _Candidate(NamedTuple):
@@ -79,7 +81,7 @@ class Balancer:
 
     def __init__(self, namespace: Json, nodes: Iterable[Node]) -> None:
         candidates = [_candidate(node, namespace) for node in nodes if node.weight > 0]
-        candidates = [it for it in candidates if it.rank[0] != _Standing.REJECTED]
+        candidates = [it for it in candidates if it.rank[0] != _Standing.WITHHELD]
         best = min((it.rank for it in candidates), default=None)
         candidates = [it for it in candidates if it.rank == best]
 
@@ -108,16 +110,27 @@ def _candidate(node: Node, namespace: Json) -> _Candidate:
         if split["shares"].get(entry):
             pool = entry
             share = split["shares"][entry]
-        elif node.version in namespace.get("rejected_versions", ()):
-            standing = _Standing.REJECTED
         else:
-            standing = _standing_of_held(node.version, namespace.get("rollout"))
+            standing = _standing_of_held(node.version, namespace)
     return _Candidate(node, (standing, not node.is_online, node.is_draining), pool, share)
 
 
-def _standing_of_held(version: str, rollout: Optional[Json]) -> _Standing:
-    if not rollout or version not in (rollout["from"], rollout["to"]):
-        return _Standing.OTHER
-    if version == rollout["from"] or rollout["state"] == "done":
+def _standing_of_held(version: str, namespace: Json) -> _Standing:
+    split = namespace["split"]
+    rollout = namespace.get("rollout") or {}
+    # The state of the last rollout, if this is its new version.
+    state = rollout["state"] if version == rollout.get("to") else None
+    if state in ("rolled_back", "aborted") or version in namespace.get("rejected_versions", ()):
+        return _Standing.WITHHELD
+    if version == rollout.get("from"):
         return _Standing.PROVEN
-    return _Standing.REJECTED if rollout["state"] in ("rolled_back", "aborted") else _Standing.CANARY
+
+    # With automatic rollouts, starting a version releases it, unless an operator has named it in the split.
+    if not namespace.get("has_auto_rollouts") or any(rule["version"] == version for rule in split.get("rules", ())):
+        return _Standing.WITHHELD
+    if state not in (None, "done"):
+        # Its rollout has put it into the split.
+        return _Standing.CANARY
+    if version in split["shares"]:
+        return _Standing.WITHHELD
+    return _Standing.PROVEN if state else _Standing.UNNAMED

@@ -38,10 +38,13 @@ class OtherClusterError(ServerError):
 class Feed:
     """A feed that may skip revisions: that of one namespace, or of the configuration."""
 
-    def __init__(self, http: HttpClient, path: str, params: dict[str, str]) -> None:
+    def __init__(
+        self, http: HttpClient, path: str, params: dict[str, str], headers: Optional[dict[str, str]] = None
+    ) -> None:
         self._http = http
         self._path = path
         self._params = params
+        self._headers = headers or {}
         self._cluster: Optional[str] = None
         self._revision: Optional[int] = None
         #: The configuration keys that the token covered at the last snapshot.
@@ -71,6 +74,7 @@ class Feed:
         `receive` gets each snapshot, change and bookmark once, with its name.
         """
         headers = {KEEPALIVE_HEADER: str(min(KEEPALIVE_MS_MIN * max(self._stalls, 1), KEEPALIVE_MS_MAX))}
+        headers.update(self._headers)
         if self._cluster is not None:
             headers[CLUSTER_HEADER] = self._cluster
         if self._revision is not None:
@@ -104,6 +108,7 @@ class Feed:
         """Returns one snapshot, and the age of a stale one in seconds if it is known. The position does not move."""
         params = {**self._params, "consistency": "stale"} if is_stale else self._params
         headers = {CLUSTER_HEADER: self._cluster} if self._cluster else {}
+        headers.update(self._headers)
 
         asks_all = _handover.can_connect_in_threads()
         stream = self._http.stream(self._path, params, headers, timeout, deadline=deadline, concurrently=asks_all)

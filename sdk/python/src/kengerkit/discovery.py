@@ -12,6 +12,8 @@ from ._watch import Watch
 from .exceptions import KengerKitError, NoNodeError, TrustError
 from .http import HttpClient
 
+#: Adds the namespace's policy to the feed. It says whether rollouts are automatic.
+RESOURCES_HEADER = "X-Kenger-Resources"
 #: It has no state, so neither forked workers nor `random.seed` make clients pick alike.
 _random = random.SystemRandom()
 
@@ -41,7 +43,7 @@ class Discovery(Watch[_View, list[Node]]):
         if not namespace.strip() or "," in namespace:
             raise ValueError(f"expected the name of one namespace, not {namespace!r}")
         self.namespace = namespace
-        feed = Feed(http, "/api/upstream/watch", {"ns": namespace})
+        feed = Feed(http, "/api/upstream/watch", {"ns": namespace}, {RESOURCES_HEADER: "policy"})
         subject = Subject(f"the namespace {namespace!r}", f"namespace {namespace}", _apply, _to_rows, _from_rows)
         super().__init__(subject, feed, cache, http.timeout, _compare, on_change)
 
@@ -54,8 +56,9 @@ class Discovery(Watch[_View, list[Node]]):
     def pick(self, exclude: Iterable[Node] = ()) -> Node:
         """Picks a node at random, by the split's shares and the nodes' weights.
 
-        Draining nodes, offline nodes and held versions are fallbacks, in this order. `exclude` is for a retry after a
-        failed connection. Raises NoNodeError if no node is left. A version that was rolled back is never picked.
+        Draining nodes, offline nodes and the last rollout's old version are fallbacks, in this order. With automatic
+        rollouts, so is a version that the split does not name. `exclude` is for a retry after a failed connection.
+        Raises NoNodeError if no node is left. A version that was rolled back is never picked.
 
         Before the first state, it waits as `wait` does, but only once and for at most 12 seconds.
         """
@@ -70,9 +73,9 @@ class Discovery(Watch[_View, list[Node]]):
         if not view.namespace:
             raise NoNodeError(f"the namespace {self.namespace!r} does not exist")
         other = "other " if excluded else ""
-        has_rejected = any(node.weight > 0 and node.address not in excluded for node in view.nodes.values())
-        rejected = ", except in a version that was rolled back" if has_rejected else ""
-        raise NoNodeError(f"the namespace {self.namespace!r} has no {other}node with a weight above 0{rejected}")
+        has_withheld = any(node.weight > 0 and node.address not in excluded for node in view.nodes.values())
+        withheld = ", except in a version that is on standby or was rolled back" if has_withheld else ""
+        raise NoNodeError(f"the namespace {self.namespace!r} has no {other}node with a weight above 0{withheld}")
 
     def _read_for_pick(self) -> _View:
         cause = None
@@ -88,7 +91,7 @@ class Discovery(Watch[_View, list[Node]]):
 def _apply(view: Optional[_View], event: Json) -> _View:
     if view is None:
         # Silent nodes are left out: only health checks could tell whether they still exist.
-        namespace = _extended(next(iter(event["namespaces"]), {}), event)
+        namespace = _with_policy(_extended(next(iter(event["namespaces"]), {}), event), {}, event)
         nodes = {node["id"]: parse_node(node) for node in event["nodes"]}
         return _View(namespace, nodes, Balancer(namespace, nodes.values()))
 
@@ -106,12 +109,21 @@ def _apply(view: Optional[_View], event: Json) -> _View:
             nodes.pop(change["id"], None)
         else:
             raise ValueError(f"unknown change {change['type']!r}")
+    namespace = _with_policy(namespace, view.namespace, event)
     return _View(namespace, nodes, Balancer(namespace, nodes.values()))
 
 
 def _extended(namespace: Json, event: Json) -> Json:
     """Adds the properties that the feed sends beside the namespace."""
     return {**namespace, **event.get("namespace_extensions", {}).get(namespace.get("name"), {})}
+
+
+def _with_policy(namespace: Json, previous: Json, event: Json) -> Json:
+    """Adds what `pick` needs of the policy, which is the only resource in the feed."""
+    is_auto = previous.get("has_auto_rollouts", False) and not event.get("deleted_resources")
+    for policy in event.get("resources", ()):
+        is_auto = policy["spec"].get("rollout", {}).get("auto") is True
+    return {**namespace, "has_auto_rollouts": is_auto} if namespace else {}
 
 
 def _to_rows(view: _View) -> Iterator[Any]:

@@ -5,35 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kenger_types::feed::NamespaceExtension;
-use kenger_types::rollout::{Rollout, RolloutState};
+use kenger_types::standing::{Standing, Standings};
 use kenger_types::{Namespace, Node, NodeStatus, Share};
-
-/// The order in which versions serve. All but the first are held, and follow the order of gateways.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Standing {
-    HasShare,
-    /// The old version of the last rollout, or the new one if the rollout is done.
-    Proven,
-    Canary,
-    Other,
-    /// It was rolled back or aborted. It never serves, because the call may be a write.
-    Rejected,
-}
-
-impl Standing {
-    fn of_held(version: &str, rollout: Option<&Rollout>) -> Self {
-        match rollout {
-            Some(rollout) if rollout.from.as_str() == version => Self::Proven,
-            Some(rollout) if rollout.to.as_str() == version => match rollout.state {
-                RolloutState::Done => Self::Proven,
-                state if state.is_active() => Self::Canary,
-                _ => Self::Rejected,
-            },
-            _ => Self::Other,
-        }
-    }
-}
 
 /// Only the nodes with the lowest rank serve. Unlike a gateway, a client has no health checks that could show that an
 /// offline node is alive, so it prefers any online one.
@@ -54,20 +27,16 @@ struct Candidate<'a> {
 }
 
 impl<'a> Candidate<'a> {
-    fn new(node: &'a Arc<Node>, namespace: Option<&Namespace>) -> Self {
+    fn new(node: &'a Arc<Node>, namespace: Option<&Namespace>, standings: &Standings) -> Self {
         let version = node.metadata.version().unwrap_or_default();
         let shares = namespace.and_then(|namespace| namespace.split.as_ref()).map(|split| &split.shares);
-        let rollout = namespace.and_then(|namespace| namespace.rollout.as_deref());
 
-        let (standing, pool, share) = match shares {
-            None => (Standing::HasShare, None, Share::ALL),
-            Some(shares) => match shares.of(version) {
-                Share::NONE => (Standing::of_held(version, rollout), None, Share::ALL),
-                share => (Standing::HasShare, shares.position(version), share),
-            },
+        let (pool, share) = match shares.filter(|shares| shares.of(version) > Share::NONE) {
+            Some(shares) => (shares.position(version), shares.of(version)),
+            None => (None, Share::ALL),
         };
         let rank = Rank {
-            standing,
+            standing: standings.of(version),
             is_offline: node.status == NodeStatus::Offline,
             is_draining: node.draining_weight.is_some(),
         };
@@ -82,13 +51,12 @@ pub(super) struct Balancer(Vec<(f64, Arc<Node>)>);
 impl Balancer {
     pub(super) fn new<'a>(
         namespace: Option<&Namespace>,
-        extension: &NamespaceExtension,
+        standings: &Standings,
         nodes: impl Iterator<Item = &'a Arc<Node>>,
     ) -> Self {
         let mut candidates: Vec<_> = nodes
-            .filter(|node| !extension.rejects(node.metadata.version().unwrap_or_default()))
-            .map(|node| Candidate::new(node, namespace))
-            .filter(|it| it.weight > 0 && it.rank.standing != Standing::Rejected)
+            .map(|node| Candidate::new(node, namespace, standings))
+            .filter(|it| it.weight > 0 && it.rank.standing.may_serve())
             .collect();
         let best = candidates.iter().map(|it| it.rank).min();
         candidates.retain(|it| Some(it.rank) == best);
@@ -133,7 +101,8 @@ mod tests {
     fn namespace(case: &Value) -> Namespace {
         let mut namespace = snapshot()["namespaces"][0].take();
         if let Some(shares) = case.get("shares") {
-            namespace["split"] = json!({"shares": shares, "sticky": null, "rules": [], "salt": 0});
+            let rules = case.get("rules").cloned().unwrap_or(json!([]));
+            namespace["split"] = json!({"shares": shares, "sticky": null, "rules": rules, "salt": 0});
         }
         if let Some(fields) = case["rollout"].as_object() {
             let mut example = contract(include_str!("../../../contract/rollout_resume.json"));
@@ -163,7 +132,10 @@ mod tests {
             let nodes: Vec<_> = nodes.filter(|it| !excluded.contains(&it["port"])).map(node).collect();
             let extension =
                 serde_json::from_value(case.get("extension").cloned().unwrap_or(json!({}))).unwrap();
-            let balancer = Balancer::new(Some(&namespace(case)), &extension, nodes.iter());
+            let policy = case.get("policy").map(|spec| spec.clone().try_into().unwrap());
+            let namespace = namespace(case);
+            let standings = Standings::new(&namespace, &extension, policy.as_ref());
+            let balancer = Balancer::new(Some(&namespace), &standings, nodes.iter());
 
             let mut picks = BTreeMap::<String, u32>::new();
             for node in (0..PICKS).filter_map(|n| balancer.pick((f64::from(n) + 0.5) / f64::from(PICKS))) {

@@ -9,6 +9,7 @@ mod view;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kenger_types::policy::Policy;
 use kenger_types::{NamespaceName, Node};
 use tokio::sync::watch::{Receiver, channel};
 use tokio::time::Instant;
@@ -44,8 +45,8 @@ impl Client {
     /// Outside of a Tokio runtime.
     pub fn discover(&self, namespace: NamespaceName) -> Result<Discovery, Error> {
         let options = WatchOptions { namespaces: vec![namespace.clone()], ..WatchOptions::default() };
-        let stale = self.watch(WatchOptions { stale: true, ..options.clone() })?;
-        let feed = self.watch(options)?;
+        let stale = self.watch(WatchOptions { stale: true, ..options.clone() })?.with_resources::<Policy>([]);
+        let feed = self.watch(options)?.with_resources::<Policy>([]);
 
         let timeout = self.timeout();
         let late_at = Instant::now() + LATE_AFTER.min(timeout / 4);
@@ -112,8 +113,8 @@ impl Discovery {
 
     /// Picks a node at random, by the split's shares and the nodes' weights. Does no IO.
     ///
-    /// Draining nodes, offline nodes and held versions are fallbacks, in this order. A version that was rolled back is never
-    /// picked. `None`: no other node has a weight, or the first state has not arrived.
+    /// Draining nodes, offline nodes and [some held versions](kenger_types::standing::Standing) are fallbacks, in this order. A version
+    /// that was rolled back is never picked. `None`: no other node has a weight, or the first state has not arrived.
     pub fn pick(&self) -> Option<Arc<Node>> {
         self.view()?.pick()
     }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kenger_types::feed::{Change, ChangeEvent, FeedExtension, NamespaceExtension, SnapshotEvent};
+use kenger_types::resource::Spec;
+use kenger_types::standing::Standings;
 use kenger_types::{Namespace, Node, NodeId, Revision};
 
 use super::balancer::Balancer;
@@ -14,7 +16,10 @@ pub struct NamespaceView {
     revision: Revision,
     namespace: Option<Namespace>,
     extension: NamespaceExtension,
+    /// The only resource in the feed.
+    policy: Option<Spec>,
     nodes: BTreeMap<NodeId, Arc<Node>>,
+    standings: Standings,
     balancer: Balancer,
 }
 
@@ -23,10 +28,15 @@ impl NamespaceView {
         revision: Revision,
         namespace: Option<Namespace>,
         extension: NamespaceExtension,
+        policy: Option<Spec>,
         nodes: BTreeMap<NodeId, Arc<Node>>,
     ) -> Self {
-        let balancer = Balancer::new(namespace.as_ref(), &extension, nodes.values());
-        Self { revision, namespace, extension, nodes, balancer }
+        let standings = namespace
+            .as_ref()
+            .map(|namespace| Standings::new(namespace, &extension, policy.as_ref()))
+            .unwrap_or_default();
+        let balancer = Balancer::new(namespace.as_ref(), &standings, nodes.values());
+        Self { revision, namespace, extension, policy, nodes, standings, balancer }
     }
 
     /// Reads the snapshot of a feed that is restricted to one namespace. Silent nodes are left out: only health checks
@@ -35,7 +45,8 @@ impl NamespaceView {
         let nodes = event.nodes.into_iter().map(|node| (node.id, Arc::new(node))).collect();
         let namespace = event.namespaces.into_iter().next();
         let extension = namespace.as_ref().map(|namespace| extensions.take(&namespace.name));
-        Self::new(event.revision, namespace, extension.unwrap_or_default(), nodes)
+        let policy = extensions.resources.pop().map(|policy| policy.spec);
+        Self::new(event.revision, namespace, extension.unwrap_or_default(), policy, nodes)
     }
 
     pub(super) fn after(&self, event: ChangeEvent, mut extensions: FeedExtension) -> Self {
@@ -60,7 +71,10 @@ impl NamespaceView {
                 }
             }
         }
-        Self::new(event.revision, current, extension, nodes)
+
+        let kept = self.policy.clone().filter(|_| extensions.deleted_resources.is_empty());
+        let policy = extensions.resources.pop().map(|policy| policy.spec).or(kept);
+        Self::new(event.revision, current, extension, policy, nodes)
     }
 
     /// Returns the revision of the last snapshot or change.
@@ -85,7 +99,7 @@ impl NamespaceView {
     pub(super) fn pick_except(&self, excluded: &[Arc<Node>]) -> Option<Arc<Node>> {
         let is_excluded =
             |node: &Node| excluded.iter().any(|it| it.host == node.host && it.port == node.port);
-        Balancer::new(self.namespace(), &self.extension, self.nodes().filter(|node| !is_excluded(node)))
+        Balancer::new(self.namespace(), &self.standings, self.nodes().filter(|node| !is_excluded(node)))
             .pick(fastrand::f64())
     }
 }

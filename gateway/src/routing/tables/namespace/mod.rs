@@ -170,6 +170,7 @@ impl ServedNamespace {
             }
             TouchedNodes::All => {
                 self.set_policy(view.and_then(|view| view.policy.as_ref()), shared);
+                self.decisions.standings = view.map(NamespaceView::standings).unwrap_or_default();
 
                 let before = self.targets.keys().map(|location| location.node.clone());
                 let now = view.into_iter().flat_map(|view| view.nodes.keys().cloned());
@@ -185,7 +186,6 @@ impl ServedNamespace {
         self.exists = view.is_some();
         let rollout = view.and_then(|view| view.namespace.rollout.as_ref());
         self.decisions.set_rollout(rollout);
-        self.decisions.rejected = view.map(NamespaceView::rejected_versions).unwrap_or_default().to_vec();
         let active = rollout.filter(|rollout| rollout.state.is_active());
         let release = active.and_then(|rollout| Release::new(shared.cluster_id?, rollout));
         let split =
@@ -260,7 +260,7 @@ impl ServedNamespace {
     fn set_split(&mut self, split: Option<RoutingSplit>) {
         let before = std::mem::replace(&mut self.split, split);
         let Some(split) = &self.split else { return self.decisions.awaited.clear() };
-        if before.is_some_and(|before| before.split.shares == split.split.shares) {
+        if before.as_ref().is_some_and(|before| before.split.shares == split.split.shares) {
             return;
         }
 
@@ -272,7 +272,13 @@ impl ServedNamespace {
             self.decisions
                 .awaited
                 .extend((0..split.shares().len()).filter(|position| !started.contains(position)));
+
+            let had_share =
+                |version: &&str| before.as_ref().is_none_or(|before| before.position(version).is_some());
+            let served = self.targets.values().map(Target::version_name).filter(had_share);
+            self.decisions.outgoing.extend(served.map(str::to_owned));
         }
+        self.decisions.end_handover(&split.shares());
     }
 
     fn is_unavailable(&self) -> bool {

@@ -70,7 +70,12 @@ impl ServedNamespace {
         self.rebuild_at = self.rebuild_at.into_iter().chain(hold_end).min();
 
         let mut table = if hold_end.is_some() {
-            Table::unavailable(revision, NoNodeReason::NoNodes)
+            Table::unavailable(revision, NoNodeReason::NoNodes).with_testers(
+                config.panic_percent,
+                split,
+                &self.balancing,
+                &candidates,
+            )
         } else if self.exists {
             Table::build(revision, config.panic_percent, split, &self.balancing, &candidates)
         } else {
@@ -86,6 +91,9 @@ impl ServedNamespace {
                 .iter()
                 .any(|candidate| candidate.position == Some(*position) && table.selects(candidate))
         });
+        if let Some(split) = split {
+            self.decisions.end_handover(&split.shares());
+        }
         let checks = self.targets.values().filter_map(|target| target.ineffective_check(strict, config));
         let known_checks = std::mem::replace(&mut self.ineffective_checks, checks.collect());
         let mut update = TableUpdate {

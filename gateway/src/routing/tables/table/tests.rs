@@ -42,6 +42,8 @@ fn table_with_draining(nodes: &[(u16, u16, Presence, Health)], draining: &[u16])
             side: None,
             role: Role::Other,
             is_awaited: false,
+            is_withheld: false,
+            is_outgoing: false,
             accepts_connections: *health != Unreachable,
         });
     let candidates: Vec<_> = candidates.collect();

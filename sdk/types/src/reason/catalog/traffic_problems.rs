@@ -50,6 +50,9 @@ reasons! {
     only_rejected(ns: Text, version: Text)
         "{version} is running, but it was rolled back and gets no writes until `kengerctl split set {ns} {version}`",
         "{version} 正在运行，但它已被回滚，运行 `kengerctl split set {ns} {version}` 之前不会收到写请求";
+    only_standby(ns: Text, version: Text)
+        "{version} is running, but it is on standby until `kengerctl split set {ns} {version}`",
+        "{version} 正在运行，但它处于待命状态，运行 `kengerctl split set {ns} {version}` 之后才会收到请求";
     resolver_failing(gateway: Text, servers: Text)
         "gateway {gateway} cannot resolve the host names of nodes: the name server ({servers}) fails or does not respond",
         "网关 {gateway} 无法解析节点的主机名：DNS 服务器（{servers}）出错或没有响应";
