@@ -462,7 +462,7 @@ async fn clients_continue_with_other_members_after_the_leader_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn raising_a_node_without_a_version_warns_that_the_next_service_inherits_the_weight() {
+async fn raising_a_node_without_a_version_says_that_its_deregistration_ends_the_weight() {
     let cluster = Cluster::start(1).await;
     cluster.json("node register web 127.0.0.1:1 --weight 10").await;
     cluster.json("node register web 127.0.0.1:2 --weight 10 -m version=v2").await;
@@ -472,15 +472,12 @@ async fn raising_a_node_without_a_version_warns_that_the_next_service_inherits_t
         ("update web 127.0.0.1:1 --weight 50", true),
         ("update web 127.0.0.1:1 --ttl 600", false),
         ("weight web 127.0.0.1:1 5", false),
+        ("weight web 127.0.0.1:1 101", false),
         ("weight web 127.0.0.1:1 default", false),
         ("weight web 127.0.0.1:2 100", false),
     ] {
         let (code, _, err) = cluster.ctl(&format!("node {command}")).await;
-        assert_eq!(
-            (code, err.contains("node weight web 127.0.0.1:1 default")),
-            (0, warns),
-            "{command}: {err}"
-        );
+        assert_eq!((code, err.contains("ends when it deregisters")), (0, warns), "{command}: {err}");
     }
 }
 

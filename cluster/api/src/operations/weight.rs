@@ -1,7 +1,8 @@
 //! Sets an operator's weight, and ends it where it cannot be meant for the next service on that port.
 //!
 //! An operator who lowers a weight and "restores" it to 100 does not mean to pin the next service to 100, so the declared weight
-//! ends the override. Nor does one who raises a canary from 10 to 100, so the next version ends that override.
+//! ends the override. Nor does one who raises a canary from 10 to 100, so the next version ends that override. Without
+//! versions, only a deregistration tells the next canary from a restart.
 
 use std::sync::Arc;
 
@@ -46,8 +47,8 @@ pub(super) async fn propose_weight(
     Ok(propose(api, caller, command(weight, if_revision)).await?)
 }
 
-/// Ends the raised weight of another version, before a node with this metadata and weight registers at its address. Returns the condition
-/// for the registration, because ending the override changes the node's revision.
+/// Ends the raised weight of an earlier canary, before a node with this metadata and weight registers at its address. Returns the
+/// condition for the registration, because ending the override changes the node's revision.
 ///
 /// In this order, the new version never has the old weight, and a registration that fails in between can be retried.
 pub(super) async fn end_canary_weight(
@@ -58,13 +59,10 @@ pub(super) async fn end_canary_weight(
     weight: Weight,
     if_revision: Option<Revision>,
 ) -> Result<Option<Revision>> {
-    let Some(version) = version_of(metadata) else { return Ok(if_revision) };
-    let predecessor = |state: &State| {
-        let is_other_version =
-            |node: &&Arc<NodeRecord>| version_of(&node.metadata).is_some_and(|old| old != version);
-        node_at(state, key).filter(is_other_version).cloned()
-    };
-    // Most registrations replace no other version, and need no round trip to the leader.
+    let version = version_of(metadata);
+    let predecessor =
+        |state: &State| node_at(state, key).filter(|node| may_be_canary(node, version)).cloned();
+    // Most registrations replace no canary, and need no round trip to the leader.
     if api.member().is_ready() && predecessor(&api.member().state()).is_none() {
         return Ok(if_revision);
     }
@@ -72,7 +70,9 @@ pub(super) async fn end_canary_weight(
     for _ in 0..ATTEMPTS_MAX {
         api.prepare_read(false).await?;
         let state = api.member().state();
-        let Some(node) = predecessor(&state).filter(|node| has_canary_weight(node, weight)) else { break };
+        let Some(node) = predecessor(&state).filter(|node| has_canary_weight(&state, node, weight)) else {
+            break;
+        };
 
         // A registration that `apply` will reject must change nothing.
         let is_listed = state.node_by_id(node.id).is_some();
@@ -99,10 +99,26 @@ fn version_of(metadata: &Metadata) -> Option<&str> {
     metadata.version().map(parse::trim).filter(|version| !version.is_empty())
 }
 
-/// An override that has lowered the node's weight would still raise that of a successor which declares even less.
-fn has_canary_weight(node: &NodeRecord, successor: Weight) -> bool {
-    let declared = node.registered_weight.min(successor);
-    node.weight_override.is_some_and(|weight| weight > declared && weight.get() <= CANARY_WEIGHT_MAX)
+/// Leaves out the node's override and its deregistration, which this member may not have applied yet.
+fn may_be_canary(node: &NodeRecord, successor: Option<&str>) -> bool {
+    match version_of(&node.metadata) {
+        Some(version) => successor.is_some_and(|successor| successor != version),
+        None => node.registered_weight.get() < CANARY_WEIGHT_MAX,
+    }
+}
+
+fn has_canary_weight(state: &State, node: &NodeRecord, successor: Weight) -> bool {
+    let is_raised_from = |declared| {
+        node.weight_override.is_some_and(|weight| weight > declared && weight.get() <= CANARY_WEIGHT_MAX)
+    };
+    if version_of(&node.metadata).is_some() {
+        // An override that has lowered the node's weight would still raise that of a successor which declares even less.
+        return is_raised_from(node.registered_weight.min(successor));
+    }
+
+    let has_deregistered =
+        state.node_by_id(node.id).is_none() && state.expired_node(&node.ns, &node.host, node.port).is_none();
+    has_deregistered && is_raised_from(node.registered_weight)
 }
 
 /// Also finds the record of a node that has left.

@@ -36,7 +36,7 @@ async fn set_weight(server: &Server, port: u16, weight: u16) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_another_version_ends_a_weight_and_only_one_that_was_raised_to_at_most_100() {
+async fn another_version_or_a_deregistration_without_one_ends_a_weight_that_was_raised_to_at_most_100() {
     let server = upgraded(Options::default()).await;
     let mut port = 0;
     for deregisters in [false, true] {
@@ -52,8 +52,13 @@ async fn only_another_version_ends_a_weight_and_only_one_that_was_raised_to_at_m
             ("v2", 100, 5, "v3", 5),
             ("v2", 100, 50, "v2", 50),
             ("v2", 10, 0, "v3", if deregisters { 7 } else { 0 }),
-            ("", 10, 100, "", 100),
-            ("", 10, 100, "v3", 100),
+            ("", 10, 100, "", if deregisters { 7 } else { 100 }),
+            ("", 10, 50, "", if deregisters { 7 } else { 50 }),
+            ("", 10, 100, "v3", if deregisters { 7 } else { 100 }),
+            ("", 10, 101, "", 101),
+            ("", 100, 300, "", 300),
+            ("", 100, 50, "", 50),
+            ("", 50, 20, "", 20),
             ("v2", 10, 100, "", 100),
         ] {
             port += 1;
@@ -83,7 +88,7 @@ async fn a_weight_that_lowers_both_versions_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_weight_of_an_expired_canary_ends_too() {
+async fn the_weight_of_an_expired_canary_ends_only_with_another_version() {
     let lease = LeaseTimes {
         ttl: Duration::from_secs(1),
         delete_after: Duration::from_secs(2),
@@ -92,9 +97,12 @@ async fn the_weight_of_an_expired_canary_ends_too() {
     let server = upgraded(Options { lease, ..Options::default() }).await;
     register(&server, service(1, "v2", 10)).await;
     set_weight(&server, 1, 100).await;
-    until("the node is deleted", || async { server.get(NODE_LIST).await.data() == &json!([]) }).await;
+    register(&server, service(2, "", 10)).await;
+    set_weight(&server, 2, 100).await;
+    until("the nodes are deleted", || async { server.get(NODE_LIST).await.data() == &json!([]) }).await;
 
     assert_eq!(register(&server, with(service(1, "v3", 10), "if_revision", json!(0))).await, 10);
+    assert_eq!(register(&server, service(2, "", 10)).await, 100);
     server.stop().await;
 }
 
@@ -105,6 +113,10 @@ async fn a_member_that_has_not_applied_the_raise_yet_ends_it() {
         let server = &servers[round % servers.len()];
         assert_eq!(register(server, service(1, &format!("v{round}"), 10)).await, 10);
         set_weight(server, 1, 100).await;
+
+        assert_eq!(register(server, service(2, "", 10)).await, 10);
+        set_weight(server, 2, 100).await;
+        server.post(NODE_DEREGISTER, address(2)).await.data();
     }
 }
 

@@ -39,8 +39,9 @@ Example: kengerctl node deregister web 192.0.2.17:8080")]
     #[command(after_help = "\
 The weight takes precedence over the weight that the service registers, also after a restart of the
 service. `default` removes it, and so does the registered weight unless that is 0. A weight that you
-have raised to at most 100 ends when another version registers at the address. Weights are
-relative: of two nodes with 10 and 90, the first one gets a tenth of the requests.
+have raised to at most 100 ends when another version registers at the address, or when a node
+without a version deregisters. Weights are relative: of two nodes with 10 and 90, the first one gets
+a tenth of the requests.
 
 Example: kengerctl node weight web 192.0.2.17:8080 10")]
     Weight {

@@ -112,7 +112,7 @@ async fn set_weight(
     Ok(())
 }
 
-/// Another version ends a canary's weight, which is at most the default. Without versions, the next canary looks like a restart.
+/// Another version ends a canary's weight, which is at most the default. Without versions, a deregistration does.
 fn remark_on_next_version(node: &Node, weight: Option<Weight>, output: Output) {
     let Some(weight) = weight.filter(|weight| ![Weight::ZERO, node.registered_weight].contains(weight))
     else {
@@ -126,13 +126,8 @@ fn remark_on_next_version(node: &Node, weight: Option<Weight>, output: Output) {
         output.remark(&format!(
             "weight {weight} ends when another version registers at this address{condition}"
         ));
-    } else if !has_version && is_raised {
-        output.remark(&format!(
-            "this node has no version, so the next service at its address also gets weight {weight}, whatever it declares; \
-             before you start a new canary there, run `kengerctl node weight {} {} default`",
-            node.ns,
-            shell_word(&node.host.authority(node.port))
-        ));
+    } else if is_raised && weight <= Weight::default() {
+        output.remark(&format!("this node has no version, so weight {weight} ends when it deregisters"));
     }
 }
 
