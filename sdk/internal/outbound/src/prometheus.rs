@@ -19,6 +19,10 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The rest of a server's error message is dropped.
 const ERROR_CHARS_MAX: usize = 300;
 const QUERY_PATH: &str = "/api/v1/query";
+/// Thanos and VictoriaMetrics then fail instead of leaving out a store that is down. Other servers ignore these.
+const COMPLETE_RESULTS: [(&str, &str); 2] = [("partial_response", "false"), ("deny_partial_response", "1")];
+/// Begins the warnings about an expression, such as `PromQL info: metric might not be a counter`.
+const ANNOTATION_PREFIX: &str = "PromQL ";
 
 pub struct Prometheus {
     query_url: String,
@@ -51,7 +55,10 @@ impl Prometheus {
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
-        let form = form_urlencoded::Serializer::new(String::new()).append_pair("query", expression).finish();
+        let form = form_urlencoded::Serializer::new(String::new())
+            .append_pair("query", expression)
+            .extend_pairs(COMPLETE_RESULTS)
+            .finish();
         let request = request.body(form.into()).map_err(|error| error.to_string())?;
 
         let response = self.client.send(request, TIMEOUT).await?;
@@ -90,6 +97,7 @@ fn read_values(status: StatusCode, body: &[u8]) -> Result<Vec<f64>, String> {
             "the result exceeds {RESPONSE_BYTES_MAX} bytes; aggregate it with sum() or max()"
         ));
     }
+    check_complete(&json)?;
 
     // A sample is a time and a string, because JSON has no NaN.
     let number = |sample: &Value| sample[1].as_str()?.parse::<f64>().ok();
@@ -101,6 +109,16 @@ fn read_values(status: StatusCode, body: &[u8]) -> Result<Vec<f64>, String> {
         _ => None,
     };
     values.ok_or_else(|| "the result must be a scalar or an instant vector of numbers".to_owned())
+}
+
+/// Prometheus only warns if its remote storage fails, and a proxy may drop [`COMPLETE_RESULTS`]. A warning is not quoted, because
+/// it may contain the URL of a store.
+fn check_complete(json: &Value) -> Result<(), String> {
+    let mut warnings = json["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    if json["isPartial"] == true || warnings.any(|warning| !warning.starts_with(ANNOTATION_PREFIX)) {
+        return Err("the result is incomplete; run the query on the server to see its warnings".to_owned());
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -119,6 +137,23 @@ mod tests {
             assert_eq!(server.authorization.as_deref(), expected);
         }
         assert!(Prometheus::new("http://u@[::1]", Some("t"), None).is_err());
+    }
+
+    #[test]
+    fn a_partial_result_is_an_error_but_a_remark_on_the_expression_is_not() {
+        for (field, is_complete) in [
+            (r#""isPartial":true"#, false),
+            (r#""warnings":["PromQL info: a","fetch series for store 1: unavailable"]"#, false),
+            (r#""isPartial":false"#, true),
+            (r#""warnings":[]"#, true),
+            (r#""warnings":["PromQL info: metric might not be a counter"]"#, true),
+            (r#""infos":["a"]"#, true),
+        ] {
+            let body = format!(
+                r#"{{"status":"success",{field},"data":{{"resultType":"scalar","result":[1,"0"]}}}}"#
+            );
+            assert_eq!(read_values(StatusCode::OK, body.as_bytes()).is_ok(), is_complete, "{field}");
+        }
     }
 
     #[test]
