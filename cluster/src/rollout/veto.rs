@@ -9,6 +9,7 @@ use kenger_state::NamespaceRecord;
 use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::Rollout;
 use kenger_types::rollout_options::MetricQuery;
+use kenger_types::rollout_plan::QUERY_DELAY_SECONDS;
 use kenger_types::{Revision, Share};
 
 use super::query_runner::{QueryResult, QueryRunner, Round};
@@ -29,6 +30,8 @@ pub(super) struct QueryVeto {
     phase: Option<(Revision, bool)>,
     stage: (u8, Share),
     has_had_traffic: bool,
+    /// Seconds since the first step began, or since the canary's first request if that came later.
+    age: u32,
     round: Option<Round>,
     /// Seconds until the next round.
     countdown: u32,
@@ -76,6 +79,7 @@ impl QueryVeto {
             Arc::clone(runner).start(namespace.name.clone(), Arc::clone(rollout), options.queries.clone())
         });
         self.overrule(rollout, &options.queries, has_way_back, assessment);
+        self.extend_estimate(rollout, assessment);
     }
 
     fn follow(&mut self, rollout: &Rollout) {
@@ -96,6 +100,7 @@ impl QueryVeto {
         if has_traffic && !self.has_had_traffic {
             self.has_had_traffic = true;
             self.round = None;
+            self.age = 0;
             self.rounds.clear();
         }
     }
@@ -115,6 +120,12 @@ impl QueryVeto {
             self.countdown = INTERVAL_SECONDS;
         }
         self.countdown -= 1;
+        self.age = self.age.saturating_add(1);
+    }
+
+    /// Returns for how much longer the server may know nothing of the canary. A query with `or vector(0)` passes meanwhile.
+    fn blind_seconds(&self) -> u32 {
+        QUERY_DELAY_SECONDS.saturating_sub(self.age)
     }
 
     fn overrule(
@@ -147,6 +158,16 @@ impl QueryVeto {
             }
         };
         assessment.verdict = verdict;
+    }
+
+    /// Adds the time that the current step must last beyond its own.
+    fn extend_estimate(&self, rollout: &Rollout, assessment: &mut Assessment) {
+        let (delay, elapsed) = match rollout.step {
+            0 => (QUERY_DELAY_SECONDS, 0),
+            _ => (self.blind_seconds(), assessment.now.step_seconds),
+        };
+        let extra = delay.saturating_sub(rollout.settings.step_seconds.saturating_sub(elapsed));
+        assessment.seconds_left = assessment.seconds_left.map(|left| left.saturating_add(extra));
     }
 
     /// `is_due`: the step does not need more time for other reasons.
@@ -183,11 +204,20 @@ impl QueryVeto {
         }
 
         let problem = results.iter().copied().take(PASSES_MIN).find(|result| **result != QueryResult::Met);
+        let blind_seconds = self.blind_seconds();
+        // Missing data is no reason to notify anyone yet.
+        if blind_seconds > 0 && matches!(problem, None | Some(QueryResult::NoData)) {
+            let verdict = reason::query_too_early(query, blind_seconds);
+            return Some(Objection {
+                severity: Severity::Wait,
+                reason: reason::query_pending(query),
+                verdict,
+            });
+        }
         if problem.is_none() && results.len() >= PASSES_MIN && self.is_current {
             return None;
         }
 
-        // A rate has no value before the second scrape, which is no reason to notify anyone.
         let is_lasting = results.len() == RESULTS_MAX && (is_due || !results.contains(&&QueryResult::Met));
         object(if problem.is_some() && is_lasting { Severity::Block } else { Severity::Wait }, problem)
     }

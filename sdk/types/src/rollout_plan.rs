@@ -11,6 +11,11 @@ pub const AUTO_CHECKS_MIN: u64 = 60;
 pub const CHECKS_PER_SECOND: u32 = 4;
 /// The share that the stable version keeps in the last step if `promote` begins it.
 pub const PROMOTED_REFERENCE_SHARE: Share = Share::percent(5);
+/// No step of a rollout with queries ends until the canary has served for this long.
+///
+/// By default, Prometheus and VictoriaMetrics discover a node within 70 seconds, and scrape it once a minute. A rate needs two scrapes,
+/// and VictoriaMetrics hides the last 30 seconds from queries. The rest is for the leader's next query.
+pub const QUERY_DELAY_SECONDS: u32 = 240;
 
 /// In the last step, the stable version keeps about this many requests per second as the reference.
 const REFERENCE_PER_SECOND: f64 = 2.0;

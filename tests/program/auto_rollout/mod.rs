@@ -90,7 +90,11 @@ impl Site {
     }
 
     async fn ended_rollout(&self) -> Value {
-        eventually_some("the rollout ends", ROLLOUT_PATIENCE, async || {
+        self.rollout_ended_within(ROLLOUT_PATIENCE).await
+    }
+
+    async fn rollout_ended_within(&self, patience: Duration) -> Value {
+        eventually_some("the rollout ends", patience, async || {
             let rollout = self.namespace().await["rollout"].take();
             matches!(rollout["state"].as_str(), Some("done" | "rolled_back" | "aborted")).then_some(rollout)
         })

@@ -3,8 +3,10 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::process::Command;
+use std::time::Duration;
 
 use kenger_harness::{Process, eventually_some, http_client};
+use kenger_types::rollout_plan::QUERY_DELAY_SECONDS;
 use serde_json::json;
 
 use super::{ROLLOUT_PATIENCE, Site};
@@ -15,6 +17,9 @@ use crate::support::{Cluster, eventually, free_address};
 const ODD_VERSION: &str = r#"2.0+(a"b'c\d"#;
 /// The bcrypt hash of `p@ss`.
 const PASSWORD_HASH: &str = "$2b$04$kengerkengerkengerkene4jMGnV4UpG8E/FxQzptDUF747fGbElK";
+
+/// A rollout with queries takes longer.
+const PATIENCE: Duration = ROLLOUT_PATIENCE.saturating_add(Duration::from_secs(QUERY_DELAY_SECONDS as u64));
 
 /// Starts a server with a password, and a series `errors` for two versions.
 async fn start_prometheus(cluster: &Cluster, address: SocketAddr) -> Process {
@@ -52,8 +57,8 @@ async fn expect_status(cluster: &Cluster, ns: &str, query: &str, texts: [&str; 2
     }
     run(format!("rollout start {ns} --manual"), &["--to", ODD_VERSION, "--query", query]).await;
 
-    eventually_some(&texts.join(", "), ROLLOUT_PATIENCE, async || {
-        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    eventually_some(&texts.join(", "), PATIENCE, async || {
+        tokio::time::sleep(Duration::from_secs(1)).await;
         let status = cluster.ctl(&format!("rollout status {ns}")).await.1;
         texts.iter().all(|text| status.contains(text)).then_some(())
     })
@@ -94,7 +99,7 @@ async fn prometheus_promotes_holds_and_rolls_back() {
     let _prometheus = start_prometheus(cluster, address).await;
     let escaped = r#"errors{version="{{canary}}",version=~'{{canary}}',version!="{{stable}}"} < 0.01"#;
     let (rollout, ..) = tokio::join!(
-        site.ended_rollout(),
+        site.rollout_ended_within(PATIENCE),
         expect_status(cluster, "violated", escaped, ["rolled back", "the value is 0.5"]),
         expect_status(cluster, "unknown", "erors < 1", ["blocked, step 1", "no data"]),
         expect_status(cluster, "undefined", "0 / 0 < 1", ["blocked, step 1", "NaN"]),

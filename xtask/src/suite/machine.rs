@@ -64,6 +64,11 @@ pub(super) const CI_TOOLS: &[Tool] = &[
         needed_for: "the Lua module of the original system",
     },
     Tool { probe: Probe::Program("promtool"), package: "prometheus", needed_for: "the check of /metrics" },
+    Tool {
+        probe: Probe::Program("victoria-metrics"),
+        package: "victoria-metrics",
+        needed_for: "the queries of rollouts",
+    },
     Tool { probe: Probe::Program("chromedriver"), package: "chromium-driver", needed_for: "the web page" },
     Tool { probe: Probe::Program("node"), package: "nodejs", needed_for: "Node applications" },
     Tool { probe: Probe::Program("npm"), package: "npm", needed_for: "Node applications" },

@@ -13,6 +13,8 @@ struct Scene {
     query: &'static str,
     has_traffic: bool,
     has_way_back: bool,
+    /// The server has had time to see the canary.
+    is_visible: bool,
 }
 
 impl Scene {
@@ -42,6 +44,7 @@ impl Scene {
             query: "a < 1",
             has_traffic: true,
             has_way_back: true,
+            is_visible: true,
         }
     }
 
@@ -50,6 +53,9 @@ impl Scene {
     async fn play(&mut self, results: &str) -> String {
         self.veto.follow(&self.rollout);
         self.veto.note_traffic(self.has_traffic);
+        if self.is_visible {
+            self.veto.age = QUERY_DELAY_SECONDS;
+        }
 
         let mut findings = String::from(self.finding());
         for letter in results.chars() {
@@ -112,6 +118,28 @@ async fn only_repeated_results_decide() {
     ] {
         assert_eq!(Scene::new(1).play(results).await, findings, "{results}");
     }
+}
+
+#[tokio::test]
+async fn no_step_ends_until_the_server_can_have_seen_the_canary() {
+    let early = || Scene { is_visible: false, ..Scene::new(1) };
+    // The first 23 rounds end within four minutes.
+    let waits = "w".repeat(24);
+    assert_eq!(early().play(&"m".repeat(24)).await, format!("{waits}a"));
+    assert_eq!(early().play(&"n".repeat(24)).await, format!("{waits}b"));
+    assert_eq!(early().play(&("m".repeat(23) + "vvv")).await, format!("{waits}bbr"));
+    assert_eq!(early().play("vvv").await, "wwwr");
+    assert_eq!(early().play("eeeee").await, "wwwwwb");
+
+    let mut promoted = early();
+    promoted.play("mmm").await;
+    promoted.rollout.step = 2;
+    assert_eq!(promoted.play("mmm").await, "wwww");
+
+    let mut quiet = Scene { has_traffic: false, ..early() };
+    assert!(quiet.play(&"m".repeat(24)).await.ends_with('a'));
+    quiet.has_traffic = true;
+    assert_eq!(quiet.play("mmmm").await, "wwwww", "the first request starts the time again");
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! The plan that `rollout start` prints.
 
 use kenger_types::rollout::{RolloutSettings, Steps};
-use kenger_types::rollout_plan::{Checks, estimate};
+use kenger_types::rollout_plan::{Checks, QUERY_DELAY_SECONDS, estimate};
 
 use crate::output::Table;
 
@@ -13,11 +13,15 @@ const TRAFFIC_DELAY_MAX_SECONDS: u64 = 600;
 pub(super) struct Traffic {
     pub(super) requests_per_second: f64,
     pub(super) checks: Checks,
+    pub(super) has_queries: bool,
 }
 
 /// Returns a table of the steps, followed by their total time.
 pub(super) fn describe_steps(steps: &Steps, settings: &RolloutSettings, traffic: Traffic) -> String {
-    let estimates = estimate(steps, settings, traffic.checks, traffic.requests_per_second);
+    let mut estimates = estimate(steps, settings, traffic.checks, traffic.requests_per_second);
+    if let Some(first) = estimates.first_mut().filter(|_| traffic.has_queries) {
+        first.seconds = first.seconds.map(|seconds| seconds.max(QUERY_DELAY_SECONDS));
+    }
     let open_ended = if settings.manual { "until promoted" } else { "needs traffic" };
 
     let mut table = Table::new(&[">STEP", ">SHARE", ">AT LEAST"]);
@@ -76,7 +80,7 @@ mod tests {
 
     use super::*;
 
-    const IDLE: Traffic = Traffic { requests_per_second: 0.0, checks: Checks::None };
+    const IDLE: Traffic = Traffic { requests_per_second: 0.0, checks: Checks::None, has_queries: false };
 
     fn plan(traffic: Traffic, manual: bool) -> String {
         let settings = RolloutSettings { manual, ..RolloutSettings::default() };
@@ -92,6 +96,9 @@ mod tests {
             assert!(text.contains(part), "{part}: {text}");
         }
 
+        let with_queries = plan(Traffic { has_queries: true, ..traffic }, false);
+        assert!(with_queries.contains("1 25% 4m") && with_queries.contains("about 15m"), "{with_queries}");
+
         let manual = plan(traffic, true);
         assert!(manual.contains("3 95% until promoted"), "{manual}");
     }
@@ -104,7 +111,7 @@ mod tests {
             (1.0, Checks::None, false),
             (0.0, Checks::Standard, false),
         ] {
-            let text = plan(Traffic { requests_per_second, checks }, false);
+            let text = plan(Traffic { requests_per_second, checks, ..IDLE }, false);
             assert_eq!(text.contains("--check"), expected, "{text}");
         }
         assert!(plan(IDLE, false).contains("cannot finish"));

@@ -159,6 +159,7 @@ async fn plan(
     let mut traffic = Traffic {
         requests_per_second: f64::INFINITY,
         checks: checks(client, &body.ns, &rollout.extension.options).await,
+        has_queries: !rollout.extension.options.queries.is_empty(),
     };
 
     let mut text = String::new();

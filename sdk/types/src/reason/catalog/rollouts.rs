@@ -156,6 +156,9 @@ reasons! {
         "the rollout has a query, but the leader has no `prometheus_url`; set it on every member",
         "此发布带有查询，但 leader 没有设置 `prometheus_url`；请在每个成员上设置";
     query_pending(query: Text) "waiting for results of the query `{query}`", "等待查询 `{query}` 的结果";
+    query_too_early(query: Text, seconds: Number)
+        "waiting another {seconds} s, until the query `{query}` can have seen the new version",
+        "还需等待 {seconds} 秒，查询 `{query}` 才能看到新版本的数据";
     query_error(query: Text) "cannot evaluate the Prometheus query `{query}`", "无法执行 Prometheus 查询 `{query}`";
     query_without_data(query: Text)
         "Prometheus has no data, or NaN, for the query `{query}`",
