@@ -149,7 +149,7 @@ pub enum Format {
     Slack,
     /// A custom bot of Feishu or Lark.
     Feishu,
-    /// A custom robot of DingTalk.
+    /// A custom robot of DingTalk, or a group robot of WeCom, which has the same protocol.
     DingTalk,
 }
 
@@ -161,14 +161,15 @@ impl Format {
         ("slack", Some(Self::Slack)),
         ("feishu", Some(Self::Feishu)),
         ("dingtalk", Some(Self::DingTalk)),
+        ("wecom", Some(Self::DingTalk)),
     ];
 
     /// Selects the format by the host of the URL.
     pub fn for_host(host: &str) -> Self {
-        match host {
+        match host.trim_end_matches('.') {
             "hooks.slack.com" => Self::Slack,
             "open.feishu.cn" | "open.larksuite.com" => Self::Feishu,
-            "oapi.dingtalk.com" => Self::DingTalk,
+            "oapi.dingtalk.com" | "oapi.dingtalk.io" | "qyapi.weixin.qq.com" => Self::DingTalk,
             _ => Self::Json,
         }
     }

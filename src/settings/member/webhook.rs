@@ -22,7 +22,9 @@ pub(super) fn read(r: &mut Reader) -> Option<Webhook> {
         .optional("URL", |text| if is_off(text) { Ok(None) } else { parse_url(trim(text)).map(Some) });
     let format = r
         .setting("webhook_format")
-        .help("Message format: json, slack, feishu or dingtalk. auto selects it by the host of the URL")
+        .help(
+            "Message format: json, slack, feishu, dingtalk or wecom. auto selects it by the host of the URL",
+        )
         .reloaded()
         .choice(Format::CHOICES, None);
     let secret = r

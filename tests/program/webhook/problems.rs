@@ -91,6 +91,18 @@ async fn one_command_sets_and_tests_the_webhook_and_nothing_shows_its_url() {
         assert_eq!((exit, &message["event"]), (code, &Value::from("test")), "{err}");
         assert!(err.contains(expected) && out.contains("(json, signed") && !(out + &err).contains("geheim"));
     }
+    for (format, body, code, expected) in [
+        ("auto", r#"{"errcode":40008,"errmsg":"invalid message type"}"#, 73, "not delivered: errcode 40008"),
+        ("wecom", r#"{"errcode":93000,"errmsg":"invalid webhook url"}"#, 73, "not delivered: errcode 93000"),
+        ("wecom", r#"{"errcode":0,"errmsg":"ok"}"#, 0, "was delivered"),
+        ("auto", r#"{"errcode":0,"errmsg":"ok"}"#, 0, "was delivered"),
+    ] {
+        let line = format!("{set} --format {format}");
+        let respond = async { receiver.next().await.respond(200, body) };
+        let ((exit, _, err), message) = tokio::join!(cluster.ctl(&line), respond);
+        assert!(exit == code && err.contains(expected), "{format} {body}: {err}");
+        assert_eq!(message["msgtype"] == "text", format == "wecom");
+    }
     cluster.json("rollout start web --to v2 --manual").await;
     assert_eq!(summary(&receiver.next().await.respond(200, "")), "started v2");
 

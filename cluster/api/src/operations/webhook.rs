@@ -53,8 +53,8 @@ pub(crate) async fn set(api: &Api, caller: &Admin, settings: WebhookSettings) ->
     }
     // A change would announce all current problems again.
     let is_unchanged = member.webhook_settings(&state).is_ok_and(|it| it.as_ref() == Some(&settings));
-    if let Some(status) = stored(&state).filter(|_| is_unchanged) {
-        return Ok(status);
+    if let Some(stored) = stored(&state).filter(|stored| is_unchanged && stored.format == status.format) {
+        return Ok(stored);
     }
 
     let writes = member.webhook_writes(&state, Some((&settings, &status))).map_err(conflict)?;

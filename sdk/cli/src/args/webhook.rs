@@ -34,7 +34,7 @@ pub(crate) struct WebhookSetArgs {
     /// Events to send: rollouts, problems
     #[arg(long, value_name = "KIND,…", default_value = "rollouts,problems", value_parser = parse::list::<Topic>)]
     pub(crate) events: Vec<List<Topic>>,
-    /// Message format: json, slack, feishu or dingtalk. auto selects it by the host of the URL
+    /// Message format: json, slack, feishu, dingtalk or wecom. auto selects it by the host of the URL
     #[arg(long, default_value = "auto")]
     pub(crate) format: String,
     /// File with the signing secret for the json, feishu and dingtalk formats

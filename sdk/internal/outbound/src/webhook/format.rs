@@ -15,6 +15,9 @@ use sha2::Sha256;
 use super::endpoint::Post;
 use super::message::Message;
 
+/// WeCom's limit for a message. DingTalk accepts more.
+const ROBOT_TEXT_BYTES_MAX: usize = 2_048;
+
 /// A failed delivery attempt.
 #[derive(Debug)]
 pub struct Failure {
@@ -42,7 +45,7 @@ pub(super) trait Protocol {
     /// Builds the request of one attempt. Signatures with a timestamp expire, so a retry needs a new one.
     fn request(self, message: &Message, secret: Option<&str>, now: Timestamp) -> Post;
 
-    /// Checks that the receiver has accepted the event. Feishu and DingTalk report errors with status 200.
+    /// Checks that the receiver has accepted the event. Feishu, DingTalk and WeCom report errors with status 200.
     fn check(self, response: &Response<Vec<u8>>) -> Result<(), Failure>;
 }
 
@@ -50,7 +53,7 @@ impl Protocol for Format {
     fn interval(self) -> Duration {
         match self {
             Self::Slack | Self::Feishu => Duration::from_secs(1),
-            // More than 20 messages in a minute suspend the robot for ten minutes.
+            // More than 20 messages in a minute suspend a robot of DingTalk for ten minutes. WeCom has the same limit.
             Self::DingTalk => Duration::from_millis(3_100),
             _ => Duration::ZERO,
         }
@@ -69,19 +72,19 @@ impl Protocol for Format {
 
     fn check(self, response: &Response<Vec<u8>>) -> Result<(), Failure> {
         check_status(response)?;
+        let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
         let field = match self {
             Self::Feishu => "code",
             Self::DingTalk => "errcode",
-            _ => return Ok(()),
+            _ => return check_foreign_error(&body),
         };
 
-        let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-        let Some(code) = body[field].as_i64().or_else(|| body[field].as_str()?.parse().ok()) else {
+        let Some(code) = number(&body[field]) else {
             return Err(Failure::rejection(format!("the response has no {field:?}; check webhook_format")));
         };
         let hint = match (self, code) {
             (_, 0) => return Ok(()),
-            (Self::Feishu, 11_232) | (Self::DingTalk, -1 | 130_101 | 410_100) => {
+            (Self::Feishu, 11_232) | (Self::DingTalk, -1 | 45_009 | 45_033 | 130_101 | 410_100) => {
                 return Err(Failure::transient(format!("{field} {code}: busy or rate limited")));
             }
             (Self::Feishu, 19_021 | 19_022 | 19_024) | (Self::DingTalk, 310_000) => {
@@ -91,6 +94,21 @@ impl Protocol for Format {
         };
         Err(Failure::rejection(format!("{field} {code}; {hint}")))
     }
+}
+
+/// Recognizes a robot that expects another format, as behind a relay or on a private host, and Slack's Web API.
+fn check_foreign_error(body: &Value) -> Result<(), Failure> {
+    match number(&body["errcode"]) {
+        Some(code) if code != 0 => Err(Failure::rejection(format!("errcode {code}; check webhook_format"))),
+        _ if body["ok"] == false => {
+            Err(Failure::rejection(r#"the response has "ok": false; check webhook_url"#.to_owned()))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn number(value: &Value) -> Option<i64> {
+    value.as_i64().or_else(|| value.as_str()?.parse().ok())
 }
 
 fn check_status(response: &Response<Vec<u8>>) -> Result<(), Failure> {
@@ -138,6 +156,7 @@ fn feishu(text: &str, secret: Option<&str>, now: Timestamp) -> Post {
 }
 
 fn dingtalk(text: &str, secret: Option<&str>, now: Timestamp) -> Post {
+    let text = &text[..text.floor_char_boundary(ROBOT_TEXT_BYTES_MAX)];
     let body = json!({ "msgtype": "text", "text": { "content": text } });
     let query = secret.map_or_else(Vec::new, |secret| {
         let ms = now.unix_ms();

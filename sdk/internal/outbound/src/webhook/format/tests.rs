@@ -34,6 +34,21 @@ fn chats_get_plain_text() {
 }
 
 #[test]
+fn the_robots_of_wecom_and_dingtalk_are_known_by_their_hosts() {
+    for host in ["qyapi.weixin.qq.com", "oapi.dingtalk.io", "oapi.dingtalk.com", "oapi.dingtalk.com."] {
+        assert_eq!(Format::for_host(host), Format::DingTalk, "{host}");
+    }
+    assert_eq!(Format::for_host("oapi.dingtalk.io.example"), Format::Json);
+}
+
+#[test]
+fn a_long_text_fits_into_a_message_of_wecom() {
+    let body: Value =
+        serde_json::from_str(&dingtalk(&"测".repeat(900), None, Timestamp::from_unix_ms(0)).body).unwrap();
+    assert_eq!(body["text"]["content"], "测".repeat(682));
+}
+
+#[test]
 fn feishu_signs_in_the_body_and_dingtalk_in_the_query() {
     let (_, body) = request(Format::Feishu, Some("key"));
     assert_eq!(body["timestamp"], "1700000000");
@@ -49,6 +64,9 @@ fn status_and_body_decide_whether_an_event_is_delivered() {
     for (format, status, body, expected) in [
         (Format::Json, 204, "", "delivered"),
         (Format::Json, 200, r#"{"code":200}"#, "delivered"),
+        (Format::Json, 200, r#"{"errcode":0,"ok":true}"#, "delivered"),
+        (Format::Json, 200, r#"{"errcode":40008,"errmsg":"invalid message type"}"#, "rejected"),
+        (Format::Slack, 200, r#"{"ok":false,"error":"not_authed"}"#, "rejected"),
         (Format::Json, 307, "", "rejected"),
         (Format::Json, 503, "", "transient"),
         (Format::Slack, 200, "ok", "delivered"),
@@ -60,6 +78,8 @@ fn status_and_body_decide_whether_an_event_is_delivered() {
         (Format::DingTalk, 200, r#"{"errcode":0}"#, "delivered"),
         (Format::DingTalk, 200, r#"{"errcode":"310000"}"#, "rejected"),
         (Format::DingTalk, 200, r#"{"errcode":410100}"#, "transient"),
+        (Format::DingTalk, 200, r#"{"errcode":93000}"#, "rejected"),
+        (Format::DingTalk, 200, r#"{"errcode":45009}"#, "transient"),
         (Format::DingTalk, 200, "<html>", "rejected"),
     ] {
         let actual = match format.check(&Response::builder().status(status).body(body.into()).unwrap()) {
