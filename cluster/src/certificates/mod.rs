@@ -1,7 +1,7 @@
 //! The certificates that gateways serve, as functions of the replicated state. There is no I/O here: `acme` talks to the
 //! CA, and `member/certificates.rs` proposes what operators request.
 //!
-//! Modules import each other in one direction: `record`, `eligibility` ← `schedule`, `upload` ← `host` ← `inventory` ←
+//! Modules import each other in one direction: `record`, `eligibility`, `succession` ← `schedule`, `upload` ← `host` ← `inventory` ←
 //! `missing`, `sharing`, `status`.
 
 mod eligibility;
@@ -12,6 +12,7 @@ pub(crate) mod record;
 pub(crate) mod schedule;
 pub(crate) mod sharing;
 mod status;
+mod succession;
 #[cfg(test)]
 mod tests;
 pub(crate) mod upload;

@@ -14,7 +14,8 @@ fn shell(cluster: &Cluster, script: &str) {
 
 /// Writes `NAME.crt` and `NAME.key`, and returns the certificate.
 fn self_signed(cluster: &Cluster, name: &str, algorithm: &str, hosts: &str) -> String {
-    let subject = format!("-subj /CN={HOST} -addext subjectAltName={hosts}");
+    let first = hosts.split([':', ',']).nth(1).unwrap();
+    let subject = format!("-subj /CN={first} -addext subjectAltName={hosts}");
     shell(
         cluster,
         &format!(
@@ -117,4 +118,67 @@ async fn a_rejected_upload_changes_nothing_and_a_gateway_without_the_grant_is_na
     })
     .await;
     assert_metric(&cluster, r#"kenger_certificate_gateways_missing_key{name="shop.test"} 1"#).await;
+}
+
+/// Uploads a certificate for these hosts below `.test`. Returns it, and the result of `cert add`.
+async fn reissue(
+    cluster: &Cluster,
+    algorithm: &str,
+    hosts: &str,
+    days: u32,
+    flags: &str,
+) -> (String, (i32, String, String)) {
+    let hosts: Vec<_> = hosts.split(' ').map(|host| format!("DNS:{host}.test")).collect();
+    let certificate = self_signed(cluster, "new", &format!("{algorithm} -days {days}"), &hosts.join(","));
+    (certificate, cluster.ctl(&add(cluster, &format!("./new.crt ./new.key {flags}"))).await)
+}
+
+async fn uploads(cluster: &Cluster) -> Vec<String> {
+    let list = cluster.json("cert list").await;
+    list["certificates"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|it| it["name"].as_str().unwrap().to_owned())
+        .collect()
+}
+
+#[tokio::test]
+async fn a_reissue_is_served_whatever_the_order_of_its_hosts_and_its_end() {
+    let cluster = Cluster::start(1).await;
+    let gateway = Gateway::start(&cluster, "gateway", "--keys").await;
+    reissue(&cluster, P256, "shop www", 90, "--default").await;
+
+    for (algorithm, hosts, days, name) in [
+        (P256, "www shop", 80, "shop.test"),
+        ("rsa:2048", "www shop", 70, "shop.test"),
+        (P256, "api www shop", 60, "api.test"),
+        (P256, "shop api www", 100, "api.test"),
+    ] {
+        let (certificate, (_, out, err)) = reissue(&cluster, algorithm, hosts, days, "--wait").await;
+        assert!(gateway.leaf(HOST, &certificate).await.is_some(), "{hosts}: {out}{err}");
+        assert!(format!("{out}{err}").contains("replaced"), "{hosts}: {out}{err}");
+        assert_eq!(uploads(&cluster).await, [name]);
+        assert!(status_when(&cluster, name, |_| true).await.certificate.unwrap().default);
+    }
+}
+
+#[tokio::test]
+async fn an_upload_that_would_not_be_served_says_so_and_other_uploads_stay() {
+    let cluster = Cluster::start(1).await;
+    reissue(&cluster, "rsa:2048", "shop www", 90, "--name rsa").await;
+    reissue(&cluster, P256, "shop www", 80, "--name ecdsa").await;
+
+    let (_, (code, _, err)) = reissue(&cluster, P256, "www shop", 70, "").await;
+    assert!(code == 0 && !err.contains("prefer"), "{err}");
+    assert_eq!(uploads(&cluster).await, ["ecdsa", "rsa"]);
+
+    let (_, (code, _, err)) = reissue(&cluster, P256, "www", 60, "").await;
+    assert!(code == 73 && err.contains("--name 'ecdsa'"), "{err}");
+
+    for (hosts, flags) in [("www", "--name staged"), ("api www", "")] {
+        let (_, (code, _, err)) = reissue(&cluster, P256, hosts, 60, flags).await;
+        assert!(code == 0 && err.contains(r#"prefer the certificate "ecdsa" for www.test"#), "{err}");
+    }
+    assert_eq!(uploads(&cluster).await, ["api.test", "ecdsa", "rsa", "staged"]);
 }

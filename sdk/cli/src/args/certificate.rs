@@ -45,7 +45,7 @@ pub(crate) struct CertAddArgs {
     /// PEM files with the certificate, its intermediates and its key, in any order; - reads standard input
     #[arg(required = true, value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
-    /// Replace the upload with this name, or create it [default: the certificate's first host]
+    /// Replace the upload with this name, or create it [default: the upload with the same hosts, or else the first host]
     #[arg(long)]
     pub(crate) name: Option<ResourceName>,
     /// Serve it to clients that ask for an unknown name or for none; a replacement keeps this setting

@@ -15,7 +15,7 @@ use crate::resource::ResourceName;
 pub struct CertificateAdd {
     /// The certificate, its intermediates and its unencrypted private key, in any order.
     pub pem: String,
-    /// An upload replaces the one with the same name. Default: the certificate's first host.
+    /// An upload replaces the one with the same name. Default: that of the upload with the same hosts, or else the first host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<ResourceName>,
     /// Whether this is the default certificate. If absent, a replacement keeps the setting.
