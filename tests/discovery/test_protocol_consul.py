@@ -11,6 +11,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+import consul
 import grpc
 import launcher
 import pytest
@@ -361,17 +362,26 @@ def test_what_cannot_be_done_is_rejected_by_name_and_defaults_pass(cluster):
     assert client.ports("pc-guard") == [1]
 
 
-def test_writers_to_several_data_centers_are_a_problem_until_this_one_is_named(tmp_path):
+def test_keys_are_written_only_to_this_data_center(tmp_path):
     with AdapterCluster(tmp_path, size=1) as cluster:
         client = Client(cluster.api)
-        client.get("kv/db", dc="west")
-        for name, is_problem in [("east", False), ("", False), ("East", False), ("west", True)]:
+        for name in ["", "DC1", "dc1"]:
             assert client.put("kv/db", "kept", dc=name).json is True
-            assert ("datacenters_mixed" in str(cluster.call("cluster/problems"))) == is_problem
+        for reply in [client.put("kv/db", "lost", dc="dc2"), client.delete("kv/", recurse="", dc="dc2")]:
+            assert (reply.status, b"consul_datacenter" in reply.body) == (500, True)
+
+        real = consul.Consul(cluster.hosts[0], launcher.API_PORT, token=launcher.ADMIN_TOKEN, dc="dc2")
+        with pytest.raises(consul.ConsulException, match="consul_datacenter"):
+            real.kv.put("db", "lost")
+        assert real.kv.get("db")[1]["Value"] == b"kept"
+        assert real.agent.service.register("pc-east", port=1) is True
+        assert len(real.health.service("pc-east")[1]) == 1
 
         cluster.kill_member(0)
         cluster.flags = ["--consul-datacenter=east"]
         cluster.start()
+        assert client.put("kv/db", "kept", dc="east").json is True
+        assert client.put("kv/db", "lost", dc="dc1").status == 500
         for send in [client.put, client.delete, client.get]:
             reply = send("kv/db", dc="west")
             assert (reply.status, b"No path to datacenter" in reply.body) == (500, True)

@@ -28,7 +28,7 @@ pub(super) fn read(r: &mut Reader, listen_api: &str) -> Discovery {
     let consul_datacenter = r
         .setting("consul_datacenter")
         .help("Name of this data center for Consul clients. Requests for another one are rejected. Give all members the same")
-        .default_text("any name is accepted")
+        .default_text("dc1, but reads may name any")
         .optional("NAME", |name| Ok(name.to_ascii_lowercase()));
     let grpc = r
         .setting("listen_nacos_grpc")

@@ -118,11 +118,10 @@ impl Consul {
             registry: &self.registry,
         };
         if let ("kv", name) = split(path, 1) {
-            let response = kv::serve(&call, head, &name).await?;
-            if let Some(asked) = params.get("dc").filter(|_| head.method != Method::GET) {
-                self.datacenter.note_write(&call.principal, asked);
+            if head.method != Method::GET {
+                self.datacenter.check_write(params.get("dc"))?;
             }
-            return Ok(response);
+            return kv::serve(&call, head, &name).await;
         }
         let routed = match head.method {
             Method::GET => read(&call, path).await,

@@ -11,8 +11,6 @@ use kenger_types::api::{
 };
 use kenger_types::cluster::MemberAddress;
 use kenger_types::gateway::{Gateway, WithDiagnostics};
-use kenger_types::problem::{Problem, Subject};
-use kenger_types::reason::Reason;
 use kenger_types::{ApiError, ConfigKey, ErrorCode, NamespaceName, Revision};
 
 use super::{Rendering, Result, View};
@@ -305,12 +303,6 @@ impl Principal {
     /// no token, or not every member could accept one yet.
     pub async fn ticket(&self) -> Option<String> {
         ticket::issue(self.api.member(), self.caller.token_hash()?).await
-    }
-
-    /// Lists a problem of the caller's token.
-    pub fn raise_problem(&self, reason: Reason, remedy: Reason, lasts: Duration) {
-        let problem = Problem::new(Subject::Token, self.caller.name(), reason, remedy);
-        self.api.member().raise_problem(problem, lasts);
     }
 
     pub fn has_token_of(&self, other: &Self) -> bool {
