@@ -4,7 +4,9 @@ import hashlib
 import json
 import re
 import subprocess
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
@@ -52,6 +54,75 @@ def test_a_push_follows_every_subscription_and_has_the_time_of_day(cluster):
             eventually(lambda since=responded_ms: any(push["lastRefTime"] > since for push in client.pushes))
             assert client.pushed() == [81]
             assert before_ms - 2_000 <= responded_ms <= time.time() * 1_000 + 2_000
+
+
+def test_a_response_is_never_as_new_as_a_push_with_a_later_state(cluster):
+    done = threading.Event()
+
+    def query(client):
+        """Returns the number of instances and the time of each response."""
+        responses = []
+        while not done.is_set():
+            info = client.call("ServiceQueryRequest", serviceName="p-order")["serviceInfo"]
+            responses.append((len(info["hosts"]), info["lastRefTime"]))
+        return responses
+
+    # A query for a large service waits for its turn, after it has read the state.
+    for port in range(1, 131):
+        register(cluster, "p-order", port)
+    host = cluster.hosts[cluster.leader()]
+    with Connection(host) as subscriber, Connection(host) as reader, ThreadPoolExecutor(16) as pool:
+        subscriber.subscribe("p-order")
+        queries = [pool.submit(query, reader) for _ in range(16)]
+        try:
+            for port in range(131, 161):
+                register(cluster, "p-order", port)
+                eventually(lambda: len(subscriber.pushed() or []), port)
+        finally:
+            done.set()
+        responses = [response for responses in queries for response in responses.result()]
+
+    # A client keeps the list with the latest time.
+    pushed_at = {len(push["hosts"]): push["lastRefTime"] for push in subscriber.pushes}
+    overtaken = [(at, pushed_at[count + 1]) for count, at in responses if count + 1 in pushed_at]
+    assert overtaken
+    assert [(at, push_at) for at, push_at in overtaken if at >= push_at] == []
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_name_with_a_dot_and_a_group_get_separate_namespaces(cluster, order):
+    name = f"p-dot{order}"
+    first, second = [f"DEFAULT_GROUP@@{name}.PAY", f"PAY@@{name}"][::order]
+    usual = f"{name}.PAY"
+
+    def ports():
+        nodes = cluster.call("upstream/node/list")
+        return sorted((node["ns"] == usual, node["port"]) for node in nodes if node["ns"].startswith(usual))
+
+    def deregister(service, port):
+        assert call(cluster, "DELETE", "ns/instance", serviceName=service, ip=IP, port=port).ok
+
+    with Connection(cluster.hosts[1]) as client:
+        client.subscribe(second)
+        register(cluster, first, 81)
+        # Through another member, and once at the same address.
+        for port in [81, 82]:
+            assert register(cluster, second, port, member=2).ok
+        assert ports() == [(False, 81), (False, 82), (True, 81)]
+        assert (list(listed(cluster, first)), list(listed(cluster, second))) == ([81], [81, 82])
+        eventually(client.pushed, [81, 82])
+
+        for service in [first, second]:
+            group, _, own = service.partition("@@")
+            assert own in call(cluster, "GET", "ns/service/list", groupName=group).json()["doms"]
+            assert call(cluster, "PUT", "ns/instance/beat", serviceName=service, ip=IP, port=81).json()["code"] == 10200
+
+        # Each keeps its namespace when all have stopped, and the second one returns first.
+        for service, port in [(second, 81), (second, 82), (first, 81)]:
+            deregister(service, port)
+        assert client.register(second, ip=IP, port=83)["success"]
+        register(cluster, first, 84)
+        assert ports() == [(False, 83), (True, 84)]
 
 
 def test_shares_survive_truncation(cluster):

@@ -27,9 +27,14 @@ pub(crate) fn namespace(field: &str, parts: &[&str]) -> Result<NamespaceName> {
     {
         return Ok(name);
     }
+    hashed(field, parts)
+}
 
+/// Returns a name that no other parts have.
+pub(crate) fn hashed(field: &str, parts: &[&str]) -> Result<NamespaceName> {
     let valid = |char: char| if char.is_ascii_alphanumeric() || "._".contains(char) { char } else { '-' };
-    let beginning: String = joined.chars().map(valid).take(NAME_MAX_BYTES - HASH_DIGITS - 1).collect();
+    let beginning: String =
+        parts.join(".").chars().map(valid).take(NAME_MAX_BYTES - HASH_DIGITS - 1).collect();
     format!("{beginning}-{}", hash(parts.join("\0"))).parse().map_err(|error| ApiError::invalid(field, error))
 }
 

@@ -1,5 +1,7 @@
 //! Dates lists (`lastRefTime`). Clients ignore a list that is not newer than their cached one, which may be from another
 //! member, another cluster or a real Nacos. So it is the time of day, and keeps advancing when the clock is set back.
+//!
+//! A list is dated before its state is read. Otherwise it could be newer than a list with a later state.
 
 use kenger_api::adapter::Registry;
 use tokio::sync::Mutex;
@@ -17,6 +19,11 @@ pub(super) struct Clock {
 impl Clock {
     pub(super) fn new(registry: Registry) -> Self {
         Self { registry, anchor: Mutex::new((0, Instant::now())) }
+    }
+
+    /// Dates a response, so that the push of any later change is newer, even within the same millisecond.
+    pub(super) async fn response_ms(&self) -> u64 {
+        self.now_ms().await.saturating_sub(1)
     }
 
     pub(super) async fn now_ms(&self) -> u64 {

@@ -1,5 +1,7 @@
 //! The name of a service, and its instances as clients read them.
 
+mod location;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_api::adapter::{Freshness, Principal, Result, View};
@@ -7,6 +9,7 @@ use kenger_cluster::state::NodeRecord;
 use kenger_types::{ApiError, ErrorCode, Host, NamespaceName, Port};
 use serde::Serialize;
 
+use super::clock::Clock;
 use super::settings::Settings;
 use super::{DEFAULT_GROUP, DEFAULT_TENANT, listing, or_default};
 use crate::instance::Instance;
@@ -23,6 +26,7 @@ pub(super) struct Service {
     pub(super) tenant: String,
     pub(super) group: String,
     pub(super) name: String,
+    /// The usual one, until the service is [located](Service::located).
     pub(super) ns: NamespaceName,
 }
 
@@ -82,12 +86,7 @@ impl Service {
         let (group, name) = name.split_once(GROUP_SEPARATOR).unwrap_or((group, name));
         let group = or_default(group, DEFAULT_GROUP);
         let tenant = or_default(tenant, DEFAULT_TENANT);
-        let parts: &[&str] = match (group, tenant) {
-            (DEFAULT_GROUP, DEFAULT_TENANT) => &[name],
-            (_, DEFAULT_TENANT) => &[name, group],
-            _ => &[name, group, tenant],
-        };
-        let ns = names::namespace("serviceName", parts)?;
+        let ns = names::namespace("serviceName", &name_parts(tenant, group, name))?;
         Ok(Self { tenant: tenant.to_owned(), group: group.to_owned(), name: name.to_owned(), ns })
     }
 
@@ -115,6 +114,17 @@ impl Service {
         }
     }
 
+    /// Returns the current list.
+    pub(super) async fn query(
+        &self,
+        principal: &Principal,
+        selection: &Selection,
+        clock: &Clock,
+    ) -> Result<ServiceInfo> {
+        let before_ms = clock.response_ms().await;
+        self.info(&self.read(principal).await?, selection, before_ms)
+    }
+
     /// Returns the instances that clients may use or wait for. As in Nacos, disabled ones are omitted.
     pub(super) fn info(&self, view: &View, selection: &Selection, now_ms: u64) -> Result<ServiceInfo> {
         let Selection { clusters, healthy_only, avoid_empty } = selection;
@@ -124,7 +134,7 @@ impl Service {
         let mut hosts = self.instances(view)?;
         hosts.retain(is_selected);
 
-        let threshold = Settings::of(view, &self.ns).unwrap_or_default().protect_threshold;
+        let threshold = Settings::of(view, &self.located(view).ns).unwrap_or_default().protect_threshold;
         let enabled = hosts.iter().filter(|host| host.enabled);
         let healthy = enabled.clone().filter(|host| host.healthy).count();
         let is_protected = threshold > 0.0 && healthy as f64 / enabled.count() as f64 <= threshold;
@@ -149,9 +159,9 @@ impl Service {
     }
 
     pub(super) fn instances(&self, view: &View) -> Result<Vec<InstanceInfo>> {
-        let Some(namespace) = view.namespace(&self.ns)? else { return Ok(Vec::new()) };
-        let all = listing::instances(view, namespace, |node| self.application_of(node));
-        // The service `a.B` shares its namespace with the service `a` of the group `B`.
+        let Some(namespace) = view.namespace(&self.located(view).ns)? else { return Ok(Vec::new()) };
+        let all = listing::instances(view, namespace, |node| self.application_of(view, node));
+        // Two services share a namespace if they have first registered at the same moment, or with a member of release 0.12.
         let is_of_another = |it: &Instance<'_>| {
             it.data.nacos.as_ref().and_then(Self::of).is_some_and(|it| it.ns == self.ns && it != *self)
         };
@@ -163,19 +173,25 @@ impl Service {
     }
 
     /// Returns the other namespaces on which the list depends.
-    pub(super) fn applications<'a>(&'a self, view: &'a View) -> impl Iterator<Item = NamespaceName> {
-        let namespace = view.namespace(&self.ns).ok().flatten();
-        namespace.into_iter().flat_map(|it| view.nodes(it)).filter_map(|node| self.application_of(node))
+    pub(super) fn dependencies(&self, view: &View) -> Vec<NamespaceName> {
+        let namespace = view.namespace(&self.located(view).ns).ok().flatten();
+        let nodes = namespace.into_iter().flat_map(|it| view.nodes(it));
+        let applications = nodes.filter_map(|node| self.application_of(view, node));
+        applications.chain(self.separate_namespace()).collect()
     }
 
-    fn application_of(&self, node: &NodeRecord) -> Option<NamespaceName> {
+    fn application_of(&self, view: &View, node: &NodeRecord) -> Option<NamespaceName> {
         let name =
             node.metadata.get("application").filter(|_| self.name.starts_with(dubbo::PROVIDERS_PREFIX))?;
-        Some(Self::new(&self.tenant, &self.group, name).ok()?.ns)
+        Some(Self::new(&self.tenant, &self.group, name).ok()?.located(view).ns)
     }
 
     fn of(origin: &NacosOrigin) -> Option<Self> {
         Self::new(&origin.tenant, &origin.group, &origin.service).ok()
+    }
+
+    fn of_settings(settings: &Settings) -> Option<Self> {
+        Self::new(&settings.namespace_id, &settings.group_name, &settings.name).ok()
     }
 
     fn render(&self, instance: &Instance<'_>, enabled: bool) -> InstanceInfo {
@@ -199,6 +215,14 @@ impl Service {
     }
 }
 
+fn name_parts<'a>(tenant: &'a str, group: &'a str, name: &'a str) -> Vec<&'a str> {
+    match (group, tenant) {
+        (DEFAULT_GROUP, DEFAULT_TENANT) => vec![name],
+        (_, DEFAULT_TENANT) => vec![name, group],
+        _ => vec![name, group, tenant],
+    }
+}
+
 /// Returns the number of services with nodes or settings in a group, and one page of their names. Pages begin with 1.
 pub(super) fn list(
     view: &View,
@@ -209,15 +233,17 @@ pub(super) fn list(
 ) -> (usize, Vec<String>) {
     let services = view.namespaces().filter_map(|namespace| {
         let origin = NodeData::of(view.nodes(namespace).next()?).nacos;
-        let registered = origin.as_ref().and_then(Service::of).filter(|service| service.ns == namespace.name);
+        let registered = origin
+            .as_ref()
+            .and_then(Service::of)
+            .filter(|service| service.located(view).ns == namespace.name);
         registered.or_else(|| Service::new("", "", namespace.name.as_str()).ok())
     });
     let is_listed = |it: &Service| {
         it.tenant == or_default(tenant, DEFAULT_TENANT)
             && [it.group.as_str(), "*"].contains(&or_default(group, DEFAULT_GROUP))
     };
-    let created = Settings::all(view).into_iter();
-    let created = created.filter_map(|own| Service::new(&own.namespace_id, &own.group_name, &own.name).ok());
+    let created = Settings::all(view).into_iter().filter_map(|settings| Service::of_settings(&settings));
     let names: BTreeSet<_> = services.chain(created).filter(is_listed).map(|service| service.name).collect();
 
     let skipped = page.saturating_sub(1).saturating_mul(page_size);

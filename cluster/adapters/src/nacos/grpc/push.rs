@@ -127,7 +127,7 @@ impl Outbox {
 
 /// Outboxes by the number of their connection.
 type Outboxes = HashMap<u128, Arc<Outbox>>;
-/// The applications of each Dubbo interface, as of its last push.
+/// The [other namespaces](Service::dependencies) of each topic, as of its last push.
 type Dependencies = HashMap<Topic, HashSet<Topic>>;
 
 pub(super) struct Subscribers {
@@ -192,16 +192,17 @@ impl Subscribers {
 
                 let mut changed = std::mem::take(&mut *lock(&self.changed));
                 let requested = std::mem::take(&mut *lock(&self.requested));
+                let now_ms = self.clock.now_ms().await;
                 let Some(view) = registry.view() else { continue };
 
                 let indirect: Vec<_> =
                     dependencies.extract_if(|_, sources| !sources.is_disjoint(&changed)).collect();
                 changed.extend(indirect.into_iter().map(|(topic, _)| topic));
                 for topic in &changed {
-                    self.push(topic, None, &view, &mut dependencies).await;
+                    self.push(topic, None, &view, now_ms, &mut dependencies).await;
                 }
                 for (topic, connections) in &requested {
-                    self.push(topic, Some(connections), &view, &mut dependencies).await;
+                    self.push(topic, Some(connections), &view, now_ms, &mut dependencies).await;
                 }
             }
         };
@@ -217,19 +218,20 @@ impl Subscribers {
         topic: &Topic,
         only: Option<&HashSet<u128>>,
         view: &View,
+        now_ms: u64,
         dependencies: &mut Dependencies,
     ) {
         let subscriptions = lock(&self.by_topic).get(topic).cloned().unwrap_or_default();
         dependencies.remove(topic);
         for (subscription, mut outboxes) in subscriptions {
             if let Subscription::Service { service, .. } = &*subscription {
-                for ns in service.applications(view) {
+                for ns in service.dependencies(view) {
                     dependencies.entry(topic.clone()).or_default().insert(Topic::Namespace(ns));
                 }
             }
 
             outboxes.retain(|connection, _| only.is_none_or(|only| only.contains(connection)));
-            let Some(message) = subscription.notification(view, self.clock.now_ms().await) else { continue };
+            let Some(message) = subscription.notification(view, now_ms) else { continue };
             outboxes.values().for_each(|outbox| outbox.put(Some(Arc::clone(&subscription)), message.clone()));
             tokio::task::yield_now().await;
         }

@@ -209,7 +209,7 @@ impl Call<'_> {
     }
 
     async fn instance(&self, request: NamingRequest) -> Result<Value> {
-        let service = request.service()?;
+        let service = request.service()?.located_for_write(&self.principal).await?;
         match request.action.as_str() {
             _ if request.instance.is_consumer(&service) => {}
             "registerInstance" => {
@@ -226,7 +226,7 @@ impl Call<'_> {
 
     /// Replaces the connection's instances of a service.
     async fn batch(&self, request: NamingRequest) -> Result<Value> {
-        let service = request.service()?;
+        let service = request.service()?.located_for_write(&self.principal).await?;
         let id = self.session.id();
         let registrations = request
             .instances
@@ -253,12 +253,13 @@ impl Call<'_> {
         if request.clusters.len() > PART_MAX_BYTES {
             return Err(ApiError::invalid("clusters", format!("must have at most {PART_MAX_BYTES} bytes")));
         }
-        self.principal.read(Freshness::BestEffort).await?.namespace(&service.ns)?;
+        let view = self.principal.read(Freshness::BestEffort).await?;
+        view.namespace(&service.located(&view).ns)?;
 
         let selection = self.session.selection(&request.clusters, false);
         let subscription = Subscription::Service { service: service.clone(), selection: selection.clone() };
-        // Dated before the subscription, so that every push is newer, even one within the same millisecond.
-        let before_ms = self.session.subscribers.clock.now_ms().await.saturating_sub(1);
+        // Dated before the subscription, so that every push is newer.
+        let before_ms = self.session.subscribers.clock.response_ms().await;
         if request.subscribe {
             self.session.subscribe(subscription)?;
         } else {
@@ -271,10 +272,9 @@ impl Call<'_> {
 
     async fn query(&self, request: &NamingRequest) -> Result<Value> {
         let service = request.service()?;
-        let view = service.read(&self.principal).await?;
         let selection = self.session.selection(&request.clusters, request.healthy_only);
-        let now_ms = self.session.subscribers.clock.now_ms().await;
-        Ok(json!({"serviceInfo": service.info(&view, &selection, now_ms)?}))
+        let clock = &self.session.subscribers.clock;
+        Ok(json!({"serviceInfo": service.query(&self.principal, &selection, clock).await?}))
     }
 
     async fn list(&self, request: &NamingRequest) -> Result<Value> {

@@ -29,6 +29,10 @@ impl Call<'_> {
         Service::new(self.text("namespaceId"), self.text("groupName"), self.params.required("serviceName")?)
     }
 
+    async fn service_for_write(&self) -> Result<Service> {
+        self.service()?.located_for_write(&self.principal).await
+    }
+
     fn enabled(&self) -> Result<Option<bool>> {
         Ok(self.params.boolean("enabled")?.or(self.params.boolean("enable")?))
     }
@@ -48,17 +52,18 @@ impl Call<'_> {
     }
 
     pub(super) async fn register(&self) -> Result<()> {
-        self.definition()?.registration(&self.service()?, None)?.submit(&self.principal).await
+        self.definition()?.registration(&self.service_for_write().await?, None)?.submit(&self.principal).await
     }
 
     pub(super) async fn deregister(&self) -> Result<()> {
-        self.principal.deregister(self.definition()?.address(&self.service()?)?, None).await
+        let address = self.definition()?.address(&self.service_for_write().await?)?;
+        self.principal.deregister(address, None).await
     }
 
     /// Changes the given properties.
     pub(super) async fn modify(&self) -> Result<()> {
         let definition = self.definition()?;
-        let address = definition.address(&self.service()?)?;
+        let address = definition.address(&self.service_for_write().await?)?;
         let view = self.principal.read_for_write(Freshness::Linearizable).await?;
         view.namespace(&address.ns)?;
         let node = view.node(&address).ok_or_else(|| {
@@ -79,7 +84,7 @@ impl Call<'_> {
 
     /// A heartbeat may carry a whole instance, often with default values. That is used only for an unknown one.
     pub(super) async fn heartbeat(&self) -> Result<Response> {
-        let service = self.service()?;
+        let service = self.service_for_write().await?;
         let carried = self.params.get("beat");
         let definition = match carried {
             Some(json) => http::from_value(&http::json_value("beat", json.as_bytes())?)?,
@@ -119,21 +124,20 @@ impl Call<'_> {
 
     pub(super) async fn instances(&self, clock: &Clock) -> Result<Value> {
         let service = self.service()?;
-        let view = service.read(&self.principal).await?;
         let selection = Selection {
             clusters: self.text(if self.is_v2 { "clusterName" } else { "clusters" }).to_owned(),
             healthy_only: self.params.boolean("healthyOnly")?.unwrap_or(false),
             avoid_empty: header(self.headers, "user-agent").is_some_and(service::ignores_empty_lists),
         };
-        let mut info = service.info(&view, &selection, clock.now_ms().await)?;
+        let mut info = service.query(&self.principal, &selection, clock).await?;
         info.name = service.grouped_name();
         Ok(json!(info))
     }
 
     pub(super) async fn instance(&self) -> Result<Value> {
-        let service = self.service()?;
-        let address = self.definition()?.address(&service)?;
         let view = self.principal.read(Freshness::BestEffort).await?;
+        let service = self.service()?.located(&view);
+        let address = self.definition()?.address(&service)?;
         let instances = service.instances(&view)?;
         let instance = instances.iter().find(|it| it.ip == address.host && it.port == address.port);
 
@@ -161,6 +165,7 @@ impl Call<'_> {
     pub(super) async fn describe_service(&self) -> Result<Value> {
         let service = self.service()?;
         let view = service.read(&self.principal).await?;
+        let service = service.located(&view);
         let clusters: BTreeSet<_> =
             service.instances(&view)?.into_iter().map(|host| host.cluster_name).collect();
         let settings =
@@ -183,7 +188,7 @@ impl Call<'_> {
 
     /// Creates, replaces or deletes the settings. The namespace stays, with what an operator has set for it.
     pub(super) async fn change_service(&self, method: &str) -> Result<()> {
-        let service = self.service()?;
+        let service = self.service_for_write().await?;
         let key = Settings::key(service.ns.as_str())?;
         let principal =
             self.principal.granted(key.clone(), &service.ns).unwrap_or_else(|| self.principal.clone());
