@@ -56,7 +56,7 @@ impl Restrictions {
 }
 
 /// Returns the hosts and paths that are forwarded by an open route `after` a change, although a closed route matches them, or
-/// did `before`. Those that were in such a gap already do not count.
+/// did `before`. One that was open already counts only if it escapes a further closed route.
 pub fn opened_paths(before: &Routes, after: &Routes, is_closed: fn(&Route) -> bool) -> Vec<RouteKey> {
     let keys = || before.keys().chain(after.keys());
     let changed: BTreeSet<_> = keys()
@@ -76,9 +76,10 @@ pub fn opened_paths(before: &Routes, after: &Routes, is_closed: fn(&Route) -> bo
 
         for (path, exact) in BTreeSet::from_iter(paths) {
             let place = RouteKey { group: group.clone(), host: host.clone(), path: path.clone(), exact };
-            let was_claimed = before.is_claimed(&place);
-            let was_gap = was_claimed && before.is_open(&place);
-            if after.is_open(&place) && (was_claimed || after.is_claimed(&place)) && !was_gap {
+            let earlier_claims = Vec::from_iter(before.claims(&place));
+            let has_lost_claim = !earlier_claims.is_empty() && !before.is_open(&place);
+            let has_new_claim = after.claims(&place).any(|claim| !earlier_claims.contains(&claim));
+            if after.is_open(&place) && (has_lost_claim || has_new_claim) {
                 opened.push(place);
             }
         }
@@ -127,7 +128,7 @@ impl<'a> Index<'a> {
 struct Matching<'a>(Vec<&'a Paths<'a>>);
 
 impl<'a> Matching<'a> {
-    /// Returns the routes at whose paths [`Self::is_open`] or [`Self::is_claimed`] can change.
+    /// Returns the routes at whose paths [`Self::is_open`] or [`Self::claims`] can change.
     fn boundaries(&self) -> impl Iterator<Item = &'a RouteKey> {
         let serving = self.0.iter().take(1).flat_map(|paths| paths.values());
         let overridden =
@@ -141,11 +142,11 @@ impl<'a> Matching<'a> {
         serving.is_some_and(|entry| entry.forwards && !entry.is_closed)
     }
 
-    /// Returns whether a closed route matches, even if a more specific one serves.
-    fn is_claimed(&self, place: &RouteKey) -> bool {
-        self.0
-            .iter()
-            .any(|paths| prefixes(place).any(|path| paths.get(&path).is_some_and(|entry| entry.is_closed)))
+    /// Returns the closed routes that match, even if a more specific one serves.
+    fn claims(&self, place: &RouteKey) -> impl Iterator<Item = &'a RouteKey> {
+        let matching =
+            self.0.iter().flat_map(|paths| prefixes(place).filter_map(|path| paths.get(&path).copied()));
+        matching.filter(|entry| entry.is_closed).map(|entry| entry.key)
     }
 }
 
@@ -205,6 +206,9 @@ mod tests {
             ("*.a.test!", "*.a.test! x.y.a.test/api", "x.y.a.test/api"),
             ("x.a.test *.b.a.test", "x.a.test *.b.a.test *!", "*.b.a.test x.a.test"),
             ("*/admin!", "*/admin! a.test", "a.test/admin"),
+            // Inside an existing gap.
+            ("*! a.test a.test/api", "*! a.test! a.test/api", "a.test/api"),
+            ("a.test! a.test/b a.test/b/c/d", "a.test! a.test/b a.test/b/c! a.test/b/c/d", "a.test/b/c/d"),
             ("in@a.test!", "in@a.test! in@a.test/api", "in@a.test/api"),
         ] {
             assert_eq!(opened(before, after), expected, "{before} -> {after}");
