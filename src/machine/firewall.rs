@@ -16,7 +16,7 @@ use super::nat;
 
 /// Asks before the applications' ports, which are plaintext and lie behind all routes, open at a public address.
 pub(super) fn confirm_public(layout: &Layout, address: IpAddr, yes: bool) -> Result<()> {
-    if is_private(address) || !is_private(network::address(layout)) {
+    if is_private(address) || address == network::address(layout) {
         return Ok(());
     }
 

@@ -35,6 +35,9 @@ def test_a_public_address_is_opened_only_with_yes(lab):
     eventually("the port is open", lambda: lab.open_ports(machine, [port], PUBLIC[0]) == {port})
     machine.sh("kenger invite")
 
+    machine.sh(f"ip address add {PUBLIC[1]}/32 dev eth0")
+    assert "--yes" in machine.sh(f"kenger invite --address {PUBLIC[1]}", code=64)
+
 
 def test_a_machine_joins_a_private_cluster_at_a_public_address_only_with_yes(lab):
     first, _ = with_shop(lab)
