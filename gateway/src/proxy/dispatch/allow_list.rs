@@ -1,11 +1,13 @@
 //! Decides whether a list of networks admits the client of a request, and notes when it could not see that client.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use kenger_types::address::Network;
 
 use crate::proxy::message::Origin;
 use crate::routing::HiddenClients;
+
+const LOCALHOST: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 
 /// The client must be in one of the networks. Anybody may be behind a [bridge](crate::bridge), and may name any client, so each
 /// bridge on the way must also be listed by its exact address. An untrusted proxy cannot vouch for a client, but its word is
@@ -22,7 +24,10 @@ pub(super) fn admits(networks: &[Network], origin: Origin, hidden: &HiddenClient
     }
 
     let is_admitted = has_client && unnamed_bridge.is_none();
-    if origin.hearsay.client.is_some_and(|client| contains(client) != is_admitted) {
+    // `localhost` may be either of these, and the machine's own programs are no outsiders.
+    let is_own_machine = |client: &IpAddr| origin.address.is_loopback() && LOCALHOST.contains(client);
+    let named = origin.hearsay.client.filter(|client| !is_own_machine(client));
+    if named.is_some_and(|client| contains(client) != is_admitted) {
         // An operator who lists a proxy's exact address admits all its clients on purpose. A bridge or loopback address may be
         // listed only for the programs on the machine.
         let is_intended = names(origin.address) && !origin.is_bridge && !origin.address.is_loopback();
@@ -82,6 +87,7 @@ mod tests {
             (&[OFFICE], TUNNEL, OFFICE, false, true),
             (&[OFFICE, BRIDGE], BRIDGE, STRANGER, false, true),
             (&["127.0.0.1"], "127.0.0.1", STRANGER, false, true),
+            (&["127.0.0.0/8"], "127.0.0.1", "::1", true, false),
             (&[PRIVATE, OFFICE], TUNNEL, OFFICE, true, false),
             (&[OFFICE], TUNNEL, STRANGER, false, false),
             (&[TUNNEL], TUNNEL, STRANGER, true, false),
