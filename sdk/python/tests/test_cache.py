@@ -16,7 +16,7 @@ from conftest import LIMIT, TOKEN, error
 from launcher import Cluster, eventually
 from outages import in_memory, saved, store
 
-from kengerkit import AuthenticationError, KengerClient, KengerKitError, _cache_file, _saver
+from kengerkit import AuthenticationError, KengerClient, KengerKitError, _cache_file, _leftovers, _saver
 from kengerkit._cache import Cache
 from kengerkit._snapshot import Snapshot, Source, Subject
 
@@ -303,6 +303,16 @@ def test_the_configuration_that_release_0_12_has_saved_on_disk_is_deleted(member
     monkeypatch.setenv("KENGER_CACHE_DIR", setting)
     assert run_script(member.urls, cwd=disk) == f"{STORED}\n"
     assert [path.exists() for path in kept + old] == [True] * 3 + [False] * 3
+
+
+def test_a_file_that_the_old_version_writes_again_during_a_rollout_is_deleted_too(member, disk, monkeypatch):
+    monkeypatch.setattr(_leftovers, "SEARCH_INTERVAL", 0)
+    file = disk / "CACHE_DIRECTORY" / f"kengerkit-{os.getuid()}" / "view-old"
+    file.parent.mkdir(0o700, parents=True, exist_ok=True)
+    in_memory(member)
+    with KengerClient(member.urls, TOKEN).config.watch("shop."):
+        file.write_text(f"{json.dumps({'format': 1})}\n{json.dumps([None, ['shop.password', 'hunter2']])}\n0")
+        eventually(file.exists, False)
 
 
 def test_a_disk_that_hangs_delays_no_wait_read_or_update(member, monkeypatch):

@@ -256,6 +256,8 @@ def test_a_watch_has_the_covered_part_of_its_prefix(config, shop, key, prefix):
         values["shop.missing"]
     with pytest.raises(KeyError if prefix == "shop." else KengerKitError):
         values["show.missing"]
+    with pytest.raises(KeyError if prefix == "shop." else KengerKitError):
+        values.copy()["show.missing"]
 
 
 def test_a_key_outside_the_prefix_of_a_watch_raises(config):

@@ -1,6 +1,7 @@
 """Programs that read a view without waiting for it."""
 
 import asyncio
+import io
 import logging
 import os
 import queue
@@ -285,3 +286,35 @@ def test_a_log_filter_that_reads_a_watch_does_not_wait_for_its_own_thread(member
     finally:
         caplog.handler.removeFilter(add_port)
     assert (seen["urllib3"], seen["shop"]) == ("default", 2)
+
+
+def test_a_log_formatter_that_reads_a_watch_does_not_block_the_sdk(member, patient):
+    class WithPort(logging.Formatter):
+        def format(self, record):
+            ports.append(view.get("shop.port", "default"))
+            return ""
+
+    ports = []
+    handler = logging.StreamHandler(io.StringIO())
+    handler.setFormatter(WithPort())
+    member.kill_member(0)
+    with watch(member, cache_dir="off") as view:
+        handler.handle(logging.makeLogRecord({}))
+        member.start()
+        assert view.get("shop.port") == 2
+        handler.handle(logging.makeLogRecord({}))
+    assert ports == ["default", 2]
+
+
+def test_a_read_without_a_registry_raises_although_the_clock_is_frozen(member, monkeypatch):
+    member.kill_member(0)
+    view = KengerClient(member.urls, TOKEN, timeout=0.2, cache_dir="off").config.watch("shop.")
+    now = time.monotonic()
+    monkeypatch.setattr(time, "monotonic", lambda: now)
+    with ThreadPoolExecutor() as pool:
+        read = pool.submit(view.get, "shop.port", "default")
+        try:
+            assert isinstance(read.exception(LIMIT), TimeoutError)
+        finally:
+            monkeypatch.undo()
+            view.close()

@@ -1,5 +1,6 @@
 """The configuration keys that a token may read. A member omits all others, which must not read as missing."""
 
+from collections.abc import Iterable
 from http import HTTPStatus
 from typing import Any, NamedTuple, Optional
 
@@ -42,9 +43,13 @@ class Access(NamedTuple):
 class CoveredValues(dict[str, Any]):
     """The values of a watch whose token covers only a part of its prefix. A lookup of any other key raises."""
 
-    def __init__(self, values: dict[str, Any], access: Access) -> None:
+    # `dataclasses.asdict` and the like build another one from the items alone.
+    def __init__(self, values: Iterable[tuple[str, Any]] = (), access: Optional[Access] = None) -> None:
         super().__init__(values)
-        self._access = access
+        self._access = access or Access()
+
+    def copy(self) -> "CoveredValues":
+        return CoveredValues(self.items(), self._access)
 
     def __missing__(self, key: str) -> Any:
         self._access.check_key(key)

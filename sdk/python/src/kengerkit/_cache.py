@@ -20,7 +20,7 @@ log = logging.getLogger("kengerkit")
 OFF = "off"
 #: What people write to turn saving off or on. YAML turns `off` into `false`. None of them is meant as a folder.
 OFF_WORDS = (OFF, "false", "0", "no", "none", "null", "disable", "disabled")
-ON_WORDS = ("on", "true", "1", "yes")
+ON_WORDS = ("on", "true", "1", "yes", "default", "memory")
 #: A file that was last known to be current this many seconds ago is ignored, and deleted.
 AGE_MAX = 86_400
 #: Seconds for which the outage that one view has observed shortens the waits of others.
@@ -57,13 +57,14 @@ class Cache:
         self._named = _absolute(chosen) if self.is_on else None
         self._of_systemd = _absolute(of_systemd)
         self._parent = self._named
+        self._unnamed: set[Path] = set()
 
     def locate(self) -> None:
         """Called for each new view, in the program's thread. Until then, the program may still set TMPDIR."""
         temporary = temporary_directory()
-        for directory in {self._of_systemd, temporary} - {self._named}:
-            if directory and os.name == "posix":
-                delete_secrets_on_disk(directory)
+        if os.name == "posix":
+            self._unnamed = {path for path in (self._of_systemd, temporary) if path and path != self._named}
+        self.delete_leftovers()
         if not self.is_on or self._parent:
             return
 
@@ -94,6 +95,10 @@ class Cache:
     def delete(self, name: str) -> None:
         with contextlib.suppress(OSError):
             (self.folder() / name).unlink()
+
+    def delete_leftovers(self) -> None:
+        for directory in self._unnamed:
+            delete_secrets_on_disk(directory)
 
     def delete_expired(self) -> None:
         """Removes the secrets of earlier tokens, and of subjects that nobody follows any more."""

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Hashable
 
-from ._children import calling_modules
+from ._children import call_stack
 
 #: Seconds that the reads of all views of a registry wait in vain together. The manual promises 12, and gunicorn kills
 #: a worker after 30.
@@ -42,15 +42,20 @@ def refill_budget(registry: Hashable) -> None:
     _budgets.pop(registry, None)
 
 
-def is_called_by_sdk() -> bool:
-    """Returns whether the reader is a log filter or the like, which a log line or a request of the SDK has called.
+def would_block_sdk() -> bool:
+    """Returns whether a wait or an exception of the reader would stop the very thread that loads the state.
 
-    Its wait or exception would stop the very thread that loads the state.
+    That holds for a log filter or the like, which a log line or a request of the SDK has called. It also holds for
+    any log formatter: its handler is locked meanwhile, and the SDK's thread may log too.
     """
-    modules = calling_modules()
+    stack = call_stack()
+    modules = [module for module, _ in stack]
     calls = zip(modules, modules[1:])
-    is_logging = any(callee == "logging" and caller.startswith("kengerkit.") for callee, caller in calls)
-    return is_logging or "kengerkit.http" in modules
+    is_own_logging = any(callee == "logging" and caller.startswith("kengerkit.") for callee, caller in calls)
+    has_handler_lock = any(
+        callee == "emit" and caller == ("logging", "handle") for (_, callee), caller in zip(stack, stack[1:])
+    )
+    return is_own_logging or has_handler_lock or "kengerkit.http" in modules
 
 
 def _budget_of(registry: Hashable) -> tuple[float, float]:

@@ -64,12 +64,15 @@ class Follower(Generic[State]):
             self._poll()
 
     def wait_for(self, is_true: Callable[[], bool], timeout: Optional[float], insists: bool = False) -> None:
-        deadline = math.inf if timeout is None else time.monotonic() + timeout
+        left = math.inf if timeout is None else timeout
+        deadline = time.monotonic() + left
         woken = threading.Event()
         with self._replica.waking(lambda: woken.set() if is_true() else None, insists=insists):
             self.advance()
-            while not (woken.is_set() or is_true()) and (left := deadline - time.monotonic()) > 0:
+            while not (woken.is_set() or is_true()) and (left := min(left, deadline - time.monotonic())) > 0:
                 woken.wait(min(left, LOOK_INTERVAL))
+                # A test suite may have frozen the clock.
+                left -= LOOK_INTERVAL
                 self.advance()
 
     def wait_until_settled(self, timeout: float) -> None:

@@ -103,4 +103,4 @@ def _compare(prefix: str, previous: Optional[_State], state: _State) -> Optional
 
 def _values(prefix: str, state: _State) -> dict[str, Any]:
     values = {key: json.loads(text) for key, text in state.texts.items()}
-    return values if state.access.covers(prefix) else CoveredValues(values, state.access)
+    return values if state.access.covers(prefix) else CoveredValues(values.items(), state.access)
