@@ -1,7 +1,6 @@
 """Programs that read a view without waiting for it."""
 
 import asyncio
-import io
 import logging
 import os
 import queue
@@ -288,22 +287,43 @@ def test_a_log_filter_that_reads_a_watch_does_not_wait_for_its_own_thread(member
     assert (seen["urllib3"], seen["shop"]) == ("default", 2)
 
 
-def test_a_log_formatter_that_reads_a_watch_does_not_block_the_sdk(member, patient):
-    class WithPort(logging.Formatter):
-        def format(self, record):
-            ports.append(view.get("shop.port", "default"))
-            return ""
+READ_UNDER_LOG_LOCK = f"""
+import logging.config, sys, kengerkit
+kengerkit._fallback.PATIENCE = {LIMIT}
 
-    ports = []
-    handler = logging.StreamHandler(io.StringIO())
-    handler.setFormatter(WithPort())
+def read():
+    print(kengerkit.KengerClient.from_env().config.watch("shop.").get("shop.port", "default"))
+
+class Alert(logging.Handler):
+    def __init__(self):
+        super().__init__()
+        if sys.argv[1] == "setup":
+            read()
+
+    def emit(self, record):
+        if sys.argv[1] == "emit" and record.name == "shop":
+            read()
+
+root = dict(level="DEBUG", handlers=["alert"])
+logging.config.dictConfig(dict(version=1, handlers=dict(alert={{"()": Alert}}), root=root))
+logging.getLogger("shop").error("failed")
+"""
+
+
+@pytest.mark.parametrize("place", ["setup", "emit"])
+@pytest.mark.parametrize("members", [1, 2])
+def test_a_reader_that_holds_a_lock_of_logging_gets_the_current_value(member, place, members):
+    endpoints = ",".join([f"127.0.0.1:{free_port()}", member.api][-members:])
+    env = {**os.environ, "KENGER_ENDPOINTS": endpoints, "KENGER_TOKEN": TOKEN}
+    command = [sys.executable, "-c", READ_UNDER_LOG_LOCK, place]
+    assert subprocess.check_output(command, env=env, text=True, timeout=LIMIT) == "2\n"
+
+
+def test_such_a_reader_gets_the_saved_value_during_an_outage(member):
+    env = {**os.environ, "KENGER_ENDPOINTS": ",".join(member.urls), "KENGER_TOKEN": TOKEN}
     member.kill_member(0)
-    with watch(member, cache_dir="off") as view:
-        handler.handle(logging.makeLogRecord({}))
-        member.start()
-        assert view.get("shop.port") == 2
-        handler.handle(logging.makeLogRecord({}))
-    assert ports == ["default", 2]
+    command = [sys.executable, "-c", READ_UNDER_LOG_LOCK, "emit"]
+    assert subprocess.check_output(command, env=env, text=True, timeout=LIMIT) == "1\n"
 
 
 def test_a_read_without_a_registry_raises_although_the_clock_is_frozen(member, monkeypatch):

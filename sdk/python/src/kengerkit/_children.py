@@ -42,7 +42,7 @@ class Caller(enum.Enum):
 
 def find_caller() -> Caller:
     is_import = is_pool = False
-    for module, function in call_stack():
+    for module, function in _stack():
         if module.partition(".")[0] in SERVERS:
             break
         if module in LOADERS:
@@ -64,7 +64,7 @@ def will_run_program() -> bool:
 
 def calling_modules() -> list[str]:
     """The innermost comes first."""
-    return [module for module, _ in call_stack()]
+    return [module for module, _ in _stack()]
 
 
 def never_close(owner: object) -> None:
@@ -72,7 +72,7 @@ def never_close(owner: object) -> None:
     _inherited.append(owner)
 
 
-def call_stack() -> list[tuple[str, str]]:
+def _stack() -> list[tuple[str, str]]:
     """Returns the module and the function of each caller, the innermost first."""
     frames = traceback.walk_stack(sys._getframe())
     return [(str(frame.f_globals.get("__name__")), frame.f_code.co_name) for frame, _ in frames]

@@ -104,13 +104,15 @@ class Feed:
                 raise ServerError(f"the feed has an invalid event: {error!r}") from error
             raise ServerError("the member ended the stream")
 
-    def fetch(self, timeout: float, deadline: float, *, is_stale: bool = False) -> tuple[Json, Optional[float]]:
+    def fetch(
+        self, timeout: float, deadline: float, *, is_stale: bool = False, may_use_threads: bool = True
+    ) -> tuple[Json, Optional[float]]:
         """Returns one snapshot, and the age of a stale one in seconds if it is known. The position does not move."""
         params = {**self._params, "consistency": "stale"} if is_stale else self._params
         headers = {CLUSTER_HEADER: self._cluster} if self._cluster else {}
         headers.update(self._headers)
 
-        asks_all = _handover.can_connect_in_threads()
+        asks_all = may_use_threads and _handover.can_connect_in_threads()
         stream = self._http.stream(self._path, params, headers, timeout, deadline=deadline, concurrently=asks_all)
         with stream as response:
             for name, event in parse_events(response.iter_content(None)):

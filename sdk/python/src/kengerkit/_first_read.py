@@ -3,7 +3,7 @@
 import time
 from collections.abc import Hashable
 
-from ._children import call_stack
+from ._children import calling_modules
 
 #: Seconds that the reads of all views of a registry wait in vain together. The manual promises 12, and gunicorn kills
 #: a worker after 30.
@@ -12,6 +12,7 @@ BUDGET = 11.8
 SHARE = 0.94
 #: Seconds from the first wait in vain until the budget is full again.
 REFILL_AFTER = 30.0
+LOG_PACKAGES = ("logging", "loguru")
 
 #: The seconds that are left for each registry, and when they are refilled.
 _budgets: dict[Hashable, tuple[float, float]] = {}
@@ -42,23 +43,24 @@ def refill_budget(registry: Hashable) -> None:
     _budgets.pop(registry, None)
 
 
-def would_block_sdk() -> bool:
-    """Returns whether a wait or an exception of the reader would stop the very thread that loads the state.
+def is_called_by_sdk() -> bool:
+    """Returns whether the reader is a log filter or the like, which a log line or a request of the SDK has called.
 
-    That holds for a log filter or the like, which a log line or a request of the SDK has called. It also holds for
-    any log formatter: its handler is locked meanwhile, and the SDK's thread may log too.
+    Its wait or exception would stop the very thread that loads the state.
     """
-    stack = call_stack()
-    modules = [module for module, _ in stack]
+    modules = calling_modules()
     calls = zip(modules, modules[1:])
-    is_own_logging = any(callee == "logging" and caller.startswith("kengerkit.") for callee, caller in calls)
-    has_handler_lock = any(
-        callee == "emit" and caller == ("logging", "handle") for (_, callee), caller in zip(stack, stack[1:])
-    )
-    return is_own_logging or has_handler_lock or "kengerkit.http" in modules
+    is_logging = any(callee == "logging" and caller.startswith("kengerkit.") for callee, caller in calls)
+    return is_logging or "kengerkit.http" in modules
+
+
+def may_hold_log_lock() -> bool:
+    """A formatter, a handler and `dictConfig` run under locks, which the SDK's threads need for their own log lines."""
+    return any(module.partition(".")[0] in LOG_PACKAGES for module in calling_modules())
 
 
 def _budget_of(registry: Hashable) -> tuple[float, float]:
     now = time.monotonic()
     left, refill_at = _budgets.get(registry, (0, now))
-    return (left, refill_at) if now < refill_at else (BUDGET, now + REFILL_AFTER)
+    # A test may have moved the clock.
+    return (left, refill_at) if 0 < refill_at - now <= REFILL_AFTER else (BUDGET, now + REFILL_AFTER)

@@ -18,7 +18,7 @@ from . import _handover, _uwsgi
 from ._children import Caller, find_caller, will_run_program
 from ._failures import is_denial
 from ._feed import Json
-from ._first_read import FirstRead
+from ._first_read import FirstRead, may_hold_log_lock
 from ._forks import new_thread, note_new_view
 from ._replica import Replica
 from ._saver import Saver
@@ -55,6 +55,8 @@ class Follower(Generic[State]):
         self._replica = replica
         self._next_poll = math.inf
         self._first_read: Optional[FirstRead] = None
+        #: The state that a reader has fetched itself. It serves until the replica has one.
+        self._fetched: Optional[State] = None
 
     def advance(self) -> None:
         """A follower without a thread works only in this call."""
@@ -63,31 +65,49 @@ class Follower(Generic[State]):
         elif time.monotonic() >= self._next_poll and not self._replica.is_closed:
             self._poll()
 
-    def wait_for(self, is_true: Callable[[], bool], timeout: Optional[float], insists: bool = False) -> None:
+    def wait_for(
+        self,
+        is_true: Callable[[], bool],
+        timeout: Optional[float],
+        insists: bool = False,
+        advance: Optional[Callable[[], None]] = None,
+    ) -> None:
+        advance = advance or self.advance
         left = math.inf if timeout is None else timeout
         deadline = time.monotonic() + left
         woken = threading.Event()
         with self._replica.waking(lambda: woken.set() if is_true() else None, insists=insists):
-            self.advance()
+            advance()
             while not (woken.is_set() or is_true()) and (left := min(left, deadline - time.monotonic())) > 0:
                 woken.wait(min(left, LOOK_INTERVAL))
                 # A test suite may have frozen the clock.
                 left -= LOOK_INTERVAL
-                self.advance()
+                advance()
 
     def wait_until_settled(self, timeout: float) -> None:
         self.wait_for(lambda: self._replica.is_settled, timeout)
 
-    def delay_read(self, limits: Iterable[Optional[float]]) -> None:
-        """Waits for the first state in these stages, unless an earlier read has used up the time."""
+    def delay_read(self, limits: Iterable[Optional[float]]) -> Optional[State]:
+        """Waits for the first state in these stages, unless an earlier read has used up the time.
+
+        A reader that may block the threads fetches the state itself. Returns that state until the replica has one.
+        """
         replica = self._replica
         first_read = self._first_read = self._first_read or FirstRead(replica.feed.registry)
-        if replica.is_settled or first_read.is_over:
-            return
 
-        for limit in limits:
-            self.wait_until_settled(min(first_read.seconds_left(), limit or math.inf))
-        first_read.end(is_vain=not (replica.current or replica.rejection))
+        def is_done() -> bool:
+            return replica.is_settled or self._fetched is not None
+
+        def fetch() -> None:
+            if not is_done():
+                self._fetch_for_reader(min(first_read.seconds_left(), STALE_ROUND_TIMEOUT))
+
+        if not (is_done() or first_read.is_over):
+            advance = fetch if may_hold_log_lock() else self.advance
+            for limit in limits:
+                self.wait_for(is_done, min(first_read.seconds_left(), limit or math.inf), advance=advance)
+            first_read.end(is_vain=not (replica.current or replica.rejection or self._fetched is not None))
+        return None if replica.is_settled else self._fetched
 
     def start(self) -> None:
         _running.add(self)
@@ -111,7 +131,7 @@ class Follower(Generic[State]):
     def restart_after_fork(self) -> None:
         replica = self._replica
         replica.detach()
-        self._first_read = None
+        self._first_read = self._fetched = None
         if replica.is_closed:
             _running.discard(self)
         elif _handover.forbids_threads():
@@ -175,6 +195,17 @@ class Follower(Generic[State]):
 
         replica.publish()
         self._next_poll = deadline(POLL_INTERVAL)
+
+    def _fetch_for_reader(self, timeout: float) -> None:
+        """Leaves the replica's state to the thread of the feed, which may continue at any time."""
+        replica = self._replica
+        try:
+            event, _ = replica.feed.fetch(POLL_TIMEOUT, time.monotonic() + timeout, may_use_threads=False)
+            self._fetched = replica.subject.apply(None, event)
+        except Exception as error:
+            if not replica.current:
+                replica.fail(error, replica.file_name())
+                replica.review_fallback()
 
     def _follow(self, pid: int, saver: Saver[State]) -> None:
         replica = self._replica

@@ -11,7 +11,7 @@ from typing import Any, Callable, Generic, NoReturn, Optional, TypeVar
 from ._cache import OFF, Cache
 from ._fallback import LOOKUP_ALLOWANCE, PATIENCE
 from ._feed import Feed
-from ._first_read import would_block_sdk
+from ._first_read import is_called_by_sdk
 from ._follower import Follower
 from ._replica import Replica
 from ._snapshot import State, Subject
@@ -126,14 +126,15 @@ class Watch(Generic[State, Update]):
                 yield update
 
     def _read(self) -> Optional[State]:
-        """Returns the state for a read, which waits for the first one. Only inside logging it may be None."""
+        """Returns the state for a read, which waits for the first one. Only inside the SDK's logging it may be None."""
         self._follower.advance()
         if (state := self._replica.accepted_state()) is not None:
             return state
-        if would_block_sdk():
+        if is_called_by_sdk():
             return self._replica.known_state()
 
-        self._follower.delay_read(self._limits(None, allow_stale=True))
+        if (state := self._follower.delay_read(self._limits(None, allow_stale=True))) is not None:
+            return state
         self._replica.fall_back()
         return self._loaded()
 
