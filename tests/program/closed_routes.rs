@@ -50,6 +50,7 @@ async fn assert_needs_yes(cluster: &Cluster, line: &str, content: &str, loss: &s
 async fn a_gap_below_a_restriction_needs_yes_in_either_order() {
     let cluster = Cluster::start(1).await;
     run_all(&cluster, &["route set a.test web", "route set a.test/api api"]).await;
+    run_all(&cluster, &["route set *.d.test/admin web --password-file USERS"]).await;
     run_all(
         &cluster,
         &["route set b.test web --password-file USERS", "route set *.c.test web --allow-from ::1"],
@@ -60,6 +61,7 @@ async fn a_gap_below_a_restriction_needs_yes_in_either_order() {
         ("route set a.test --password-file USERS", "a.test/api would be served without a password"),
         ("route set b.test/api api", "b.test/api would be served without a password"),
         ("route set b.test/hook api --allow-from ::1", "b.test/hook would be served without a password"),
+        ("route set y.d.test web --password-file off", "y.d.test/admin would be served without a password"),
         ("route set x.c.test web", "x.c.test would be served without an allow list"),
     ] {
         assert_needs_yes(&cluster, line, "", loss).await;

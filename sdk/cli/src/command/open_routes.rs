@@ -4,8 +4,8 @@ use std::cell::Cell;
 
 use kenger_sdk::{Client, Error};
 use kenger_types::api::{ResourceBatch, ResourceBatchResult};
-use kenger_types::reason::{Argument, code};
-use kenger_types::route::Restrictions;
+use kenger_types::reason::{self, Argument, Reason, code};
+use kenger_types::route::{Restrictions, RouteKey};
 
 use crate::confirm::confirm;
 use crate::error::CommandError;
@@ -13,8 +13,8 @@ use crate::output::Output;
 
 /// What the user of one command has agreed to.
 pub(super) struct Consent {
-    /// The restrictions that the command line turns off by name.
-    turned_off: Restrictions,
+    /// What `off` on the command line asks for, in the words of a member's rejection.
+    intended: Vec<Reason>,
     /// `--yes`, or an earlier answer.
     is_given: Cell<bool>,
     output: Output,
@@ -22,11 +22,17 @@ pub(super) struct Consent {
 
 impl Consent {
     pub(super) fn new(yes: bool, output: Output) -> Self {
-        Self { turned_off: Restrictions::default(), is_given: Cell::new(yes), output }
+        Self { intended: Vec::new(), is_given: Cell::new(yes), output }
     }
 
-    pub(super) fn with_turned_off(self, turned_off: Restrictions) -> Self {
-        Self { turned_off, ..self }
+    /// Turning a restriction off confirms that for the route itself, but for no other path.
+    pub(super) fn with_turned_off(self, route: &RouteKey, off: Restrictions) -> Self {
+        let intended = [
+            off.passwords.then(|| reason::loses_password(route)),
+            off.allow_from.then(|| reason::loses_allow_list(route)),
+            (off == Restrictions::ALL).then(|| reason::loses_both_restrictions(route, route)),
+        ];
+        Self { intended: intended.into_iter().flatten().collect(), ..self }
     }
 
     pub(super) async fn write(
@@ -47,16 +53,20 @@ impl Consent {
         &self,
         request: impl AsyncFn(Restrictions) -> Result<T, Error>,
     ) -> Result<T, CommandError> {
-        let mut result = request(Restrictions::default()).await;
-        if loss(&result).is_some() && !self.turned_off.is_empty() {
-            result = request(self.turned_off).await;
-        }
+        let result = request(Restrictions::default()).await;
         let Some(loss) = loss(&result) else { return Ok(result?) };
 
+        if self.intended.iter().all(|intended| intended.text() != loss) {
+            self.ask(&loss)?;
+        }
+        Ok(request(Restrictions::ALL).await?)
+    }
+
+    fn ask(&self, loss: &str) -> Result<(), CommandError> {
         if self.is_given.get() {
             self.output.remark(&format!("warning: {loss}, which only --yes allows"));
         } else {
-            confirm(&loss, "make this change anyway", false).map_err(|error| match error {
+            confirm(loss, "make this change anyway", false).map_err(|error| match error {
                 CommandError::Usage(_) => CommandError::Conflict(format!(
                     "{loss}, so nothing was changed. Routes inherit nothing: give each its own restriction, the longest \
                      path first. If this is intended, add --yes"
@@ -65,7 +75,7 @@ impl Consent {
             })?;
             self.is_given.set(true);
         }
-        Ok(request(Restrictions::ALL).await?)
+        Ok(())
     }
 }
 

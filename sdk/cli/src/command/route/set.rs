@@ -33,7 +33,7 @@ pub(super) async fn run(client: &Client, args: &RouteSetArgs, output: Output) ->
     let namespaces = client.namespaces(Consistency::Linearizable).await?.data;
     reject_stray_value(args, &namespaces)?;
 
-    let consent = Consent::new(args.yes, output).with_turned_off(args.access.turned_off());
+    let consent = Consent::new(args.yes, output).with_turned_off(&key, args.access.turned_off());
     let Update { before, after, revision } = retry_on_conflict(args.condition.if_revision, || {
         update(client, &key, args, &namespaces, &edit_access, &consent, output)
     })
