@@ -15,7 +15,7 @@ impl KnownAccess {
     /// Logs each new limit, because a watch does not know which keys its caller looks for.
     pub(super) fn set(&mut self, prefixes: Option<ReadablePrefixes>) {
         if let Some(limit) = prefixes.as_ref().filter(|it| prefixes != self.prefixes && !it.covers_all()) {
-            tracing::info!("the token may watch only the configuration keys {limit}; others read as missing");
+            tracing::info!("the token may watch only the configuration keys {limit}");
         }
         *self = Self { prefixes, is_known: true };
     }

@@ -57,20 +57,7 @@ pub(super) async fn apply(
     let file = input::name(&args.file);
     let text = input::read_up_to(&args.file, manifest::MAX_BYTES)?;
     let wanted = manifest::parse(&text).map_err(|error| CommandError::Usage(format!("{file}: {error}")))?;
-    if let Some(kind) = &kind
-        && let Some(other) = wanted.keys().find(|key| key.kind != *kind)
-    {
-        return Err(CommandError::Usage(format!(
-            "{file}: {other} is not a {kind}; `kengerctl apply` accepts all kinds"
-        )));
-    }
-
-    if let Some((key, _)) = wanted.iter().find(|(key, spec)| is_withheld(key, spec)) {
-        return Err(CommandError::Usage(format!(
-            "{file}: {key} lacks its password hashes or request headers, which were withheld from the token of the export; \
-             export it again with an admin token"
-        )));
-    }
+    check_entries(&wanted, kind.as_ref()).map_err(|error| CommandError::Usage(format!("{file}: {error}")))?;
 
     let mut query = ResourceQuery::default();
     query.kind = kind;
@@ -123,6 +110,23 @@ pub(super) async fn apply(
         affected.add_resource(kind.as_str(), name.as_str(), targets);
     }
     affected.confirm(client, args.wait, output).await
+}
+
+/// `kind` is the only one that the command accepts.
+fn check_entries(wanted: &Manifest, kind: Option<&KindName>) -> Result<(), String> {
+    if let Some(kind) = kind
+        && let Some(other) = wanted.keys().find(|key| key.kind != *kind)
+    {
+        return Err(format!("{other} is not a {kind}; `kengerctl apply` accepts all kinds"));
+    }
+
+    match wanted.iter().find(|(key, spec)| is_withheld(key, spec)) {
+        Some((key, _)) => Err(format!(
+            "{key} lacks its password hashes or request headers, which were withheld from the token of the export; \
+             export it again with an admin token"
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Each write requires the revision that was listed, so the diff shows exactly what the batch replaces.
