@@ -15,7 +15,7 @@ use crate::{Namespace, ServiceVersion, Share, Split};
 pub enum Standing {
     /// It has a share, or the namespace has no split.
     HasShare,
-    /// A fallback: the old version of the last rollout. With automatic rollouts, also the new one once it is done.
+    /// A fallback: the old version of the last rollout.
     Proven,
     /// A fallback: with automatic rollouts, the new version of a rollout before its first step.
     Canary,
@@ -80,8 +80,9 @@ impl Standings {
         match state {
             // Its rollout has put it into the split.
             Some(state) if state.is_active() => Standing::Canary,
-            _ if split.shares.iter().any(|(listed, _)| listed.as_str() == version) => Standing::Withheld,
-            Some(_) => Standing::Proven,
+            // It has won, and an operator has taken its share since.
+            Some(_) => Standing::Withheld,
+            None if split.shares.iter().any(|(listed, _)| listed.as_str() == version) => Standing::Withheld,
             None => Standing::Unnamed,
         }
     }

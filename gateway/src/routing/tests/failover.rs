@@ -159,6 +159,16 @@ async fn a_version_that_starts_after_the_split_gets_its_share_when_it_is_ready()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_version_that_loses_its_share_does_not_stand_in_for_one_that_is_down() {
+    let mut sim = Sim::decided(&[1, 10], shares(&with_canary(50))).await;
+    sim.respond(&[1], REFUSED).await;
+    assert_eq!(sim.ports(), [10]);
+
+    sim.apply(vec![shares(&with_canary(0))]);
+    assert_eq!(sim.ports(), [1]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_side_without_a_share_can_be_picked_unless_it_was_rejected() {
     let mut sim = Sim::decided(&[1, 10, 100], rollout_in(RolloutState::Waiting, 0)).await;
     assert_eq!(sim.sides(), [Some(1), Some(10)]);

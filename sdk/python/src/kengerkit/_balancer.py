@@ -56,7 +56,7 @@ class _Standing(enum.IntEnum):
     """The order in which versions serve. All but the first are held, and follow the order of gateways."""
 
     HAS_SHARE = enum.auto()
-    #: The old version of the last rollout. With automatic rollouts, also the new one once it is done.
+    #: The old version of the last rollout.
     PROVEN = enum.auto()
     #: With automatic rollouts, the new version of a rollout before its first step.
     CANARY = enum.auto()
@@ -131,6 +131,5 @@ def _standing_of_held(version: str, namespace: Json) -> _Standing:
     if state not in (None, "done"):
         # Its rollout has put it into the split.
         return _Standing.CANARY
-    if version in split["shares"]:
-        return _Standing.WITHHELD
-    return _Standing.PROVEN if state else _Standing.UNNAMED
+    # If it has won the rollout, an operator has taken its share since.
+    return _Standing.WITHHELD if state or version in split["shares"] else _Standing.UNNAMED

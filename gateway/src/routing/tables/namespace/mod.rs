@@ -273,10 +273,17 @@ impl ServedNamespace {
                 .awaited
                 .extend((0..split.shares().len()).filter(|position| !started.contains(position)));
 
-            let had_share =
-                |version: &&str| before.as_ref().is_none_or(|before| before.position(version).is_some());
-            let served = self.targets.values().map(Target::version_name).filter(had_share);
-            self.decisions.outgoing.extend(served.map(str::to_owned));
+            // A version that keeps a share is down, not yet to be started. The others hand nothing over to it.
+            let keeps_share = |(version, share): (&ServiceVersion, Share)| {
+                share > Share::NONE
+                    && before.as_ref().is_some_and(|before| before.position(version.as_str()).is_some())
+            };
+            if !split.split.shares.iter().any(keeps_share) {
+                let had_share =
+                    |version: &&str| before.as_ref().is_none_or(|before| before.position(version).is_some());
+                let served = self.targets.values().map(Target::version_name).filter(had_share);
+                self.decisions.outgoing.extend(served.map(str::to_owned));
+            }
         }
         self.decisions.end_handover(&split.shares());
     }
