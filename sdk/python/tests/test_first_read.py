@@ -319,6 +319,35 @@ def test_a_reader_that_holds_a_lock_of_logging_gets_the_current_value(member, pl
     assert subprocess.check_output(command, env=env, text=True, timeout=LIMIT) == "2\n"
 
 
+BRIDGED_LOGGING = """
+import logging, threading, kengerkit
+
+sink_lock, is_bridged = threading.Lock(), threading.Event()
+
+class Bridge(logging.Handler):
+    def emit(self, record):
+        is_bridged.set()
+        with sink_lock:
+            pass
+
+class Sink(logging.Handler):
+    def emit(self, record):
+        with sink_lock:
+            view = kengerkit.KengerClient.from_env().config.watch("shop.")
+            is_bridged.wait()
+            print(view.get("shop.port"))
+
+logging.basicConfig(level=0, handlers=[Bridge()])
+Sink().handle(logging.makeLogRecord({}))
+"""
+
+
+def test_such_a_reader_needs_no_lock_that_the_thread_of_the_feed_holds(member):
+    """As with loguru, whose bridge from `logging` waits for the sink while it holds the handler's lock."""
+    env = {**os.environ, "KENGER_ENDPOINTS": member.api, "KENGER_TOKEN": TOKEN}
+    assert subprocess.check_output([sys.executable, "-c", BRIDGED_LOGGING], env=env, text=True, timeout=LIMIT) == "2\n"
+
+
 def test_such_a_reader_gets_the_saved_value_during_an_outage(member):
     env = {**os.environ, "KENGER_ENDPOINTS": ",".join(member.urls), "KENGER_TOKEN": TOKEN}
     member.kill_member(0)

@@ -12,7 +12,6 @@ BUDGET = 11.8
 SHARE = 0.94
 #: Seconds from the first wait in vain until the budget is full again.
 REFILL_AFTER = 30.0
-LOG_PACKAGES = ("logging", "loguru")
 
 #: The seconds that are left for each registry, and when they are refilled.
 _budgets: dict[Hashable, tuple[float, float]] = {}
@@ -52,11 +51,6 @@ def is_called_by_sdk() -> bool:
     calls = zip(modules, modules[1:])
     is_logging = any(callee == "logging" and caller.startswith("kengerkit.") for callee, caller in calls)
     return is_logging or "kengerkit.http" in modules
-
-
-def may_hold_log_lock() -> bool:
-    """A formatter, a handler and `dictConfig` run under locks, which the SDK's threads need for their own log lines."""
-    return any(module.partition(".")[0] in LOG_PACKAGES for module in calling_modules())
 
 
 def _budget_of(registry: Hashable) -> tuple[float, float]:

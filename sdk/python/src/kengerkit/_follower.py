@@ -18,7 +18,7 @@ from . import _handover, _uwsgi
 from ._children import Caller, find_caller, will_run_program
 from ._failures import is_denial
 from ._feed import Json
-from ._first_read import FirstRead, may_hold_log_lock
+from ._first_read import FirstRead
 from ._forks import new_thread, note_new_view
 from ._replica import Replica
 from ._saver import Saver
@@ -87,7 +87,7 @@ class Follower(Generic[State]):
     def wait_until_settled(self, timeout: float) -> None:
         self.wait_for(lambda: self._replica.is_settled, timeout)
 
-    def delay_read(self, limits: Iterable[Optional[float]]) -> Optional[State]:
+    def delay_read(self, limits: Iterable[Optional[float]], may_block_threads: bool) -> Optional[State]:
         """Waits for the first state in these stages, unless an earlier read has used up the time.
 
         A reader that may block the threads fetches the state itself. Returns that state until the replica has one.
@@ -100,10 +100,10 @@ class Follower(Generic[State]):
 
         def fetch() -> None:
             if not is_done():
-                self._fetch_for_reader(min(first_read.seconds_left(), STALE_ROUND_TIMEOUT))
+                self._fetch_for_reader(first_read.seconds_left())
 
         if not (is_done() or first_read.is_over):
-            advance = fetch if may_hold_log_lock() else self.advance
+            advance = fetch if may_block_threads else self.advance
             for limit in limits:
                 self.wait_for(is_done, min(first_read.seconds_left(), limit or math.inf), advance=advance)
             first_read.end(is_vain=not (replica.current or replica.rejection or self._fetched is not None))
@@ -196,11 +196,14 @@ class Follower(Generic[State]):
         replica.publish()
         self._next_poll = deadline(POLL_INTERVAL)
 
-    def _fetch_for_reader(self, timeout: float) -> None:
+    def _fetch_for_reader(self, seconds_left: float) -> None:
         """Leaves the replica's state to the thread of the feed, which may continue at any time."""
         replica = self._replica
+        # It grows, so that a silent member costs little, and a slow one is heard in the end.
+        timeout = POLL_TIMEOUT + replica.fallback.waited()
+        deadline = time.monotonic() + min(2 * timeout, seconds_left)
         try:
-            event, _ = replica.feed.fetch(POLL_TIMEOUT, time.monotonic() + timeout, may_use_threads=False)
+            event, _ = replica.feed.fetch(timeout, deadline, may_use_threads=False)
             self._fetched = replica.subject.apply(None, event)
         except Exception as error:
             if not replica.current:

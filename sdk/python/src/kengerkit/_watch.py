@@ -13,6 +13,7 @@ from ._fallback import LOOKUP_ALLOWANCE, PATIENCE
 from ._feed import Feed
 from ._first_read import is_called_by_sdk
 from ._follower import Follower
+from ._log_locks import deferred_logging, may_hold_log_lock
 from ._replica import Replica
 from ._snapshot import State, Subject
 
@@ -133,9 +134,11 @@ class Watch(Generic[State, Update]):
         if is_called_by_sdk():
             return self._replica.known_state()
 
-        if (state := self._follower.delay_read(self._limits(None, allow_stale=True))) is not None:
-            return state
-        self._replica.fall_back()
+        has_log_lock = may_hold_log_lock()
+        with deferred_logging() if has_log_lock else contextlib.nullcontext():
+            if (state := self._follower.delay_read(self._limits(None, allow_stale=True), has_log_lock)) is not None:
+                return state
+            self._replica.fall_back()
         return self._loaded()
 
     def _limits(self, timeout: Optional[float], allow_stale: bool) -> Iterator[Optional[float]]:
