@@ -169,6 +169,16 @@ async fn a_version_that_loses_its_share_does_not_stand_in_for_one_that_is_down()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_version_keeps_serving_while_its_successor_has_never_started() {
+    let mut sim = Sim::decided(&[1], shares(&with_canary(10))).await;
+    sim.apply(vec![put(versioned(10))]);
+    sim.respond(&[10], REFUSED).await;
+
+    sim.apply(vec![shares(&with_canary(100))]);
+    assert_eq!(sim.ports(), [1]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_side_without_a_share_can_be_picked_unless_it_was_rejected() {
     let mut sim = Sim::decided(&[1, 10, 100], rollout_in(RolloutState::Waiting, 0)).await;
     assert_eq!(sim.sides(), [Some(1), Some(10)]);

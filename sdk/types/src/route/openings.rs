@@ -19,7 +19,11 @@ type Routes = BTreeMap<RouteKey, Route>;
 
 /// The kinds of restriction that a change may take from a path only if its request says so.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
+#[serde(
+    default,
+    deny_unknown_fields,
+    expecting = r#"an object such as {"passwords": true, "allow_from": true}"#
+)]
 #[non_exhaustive]
 pub struct Restrictions {
     /// Paths may lose their passwords.

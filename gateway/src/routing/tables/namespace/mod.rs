@@ -264,7 +264,7 @@ impl ServedNamespace {
             return;
         }
 
-        self.decisions.awaited.clear();
+        let was_awaited = std::mem::take(&mut self.decisions.awaited);
         if !self.is_unavailable() {
             let running = self.targets.values().filter(|target| target.is_running());
             let started: BTreeSet<_> =
@@ -273,10 +273,10 @@ impl ServedNamespace {
                 .awaited
                 .extend((0..split.shares().len()).filter(|position| !started.contains(position)));
 
-            // A version that keeps a share is down, not yet to be started. The others hand nothing over to it.
+            // A version that has served and keeps a share is down, not yet to be started. Others hand nothing over to it.
             let keeps_share = |(version, share): (&ServiceVersion, Share)| {
-                share > Share::NONE
-                    && before.as_ref().is_some_and(|before| before.position(version.as_str()).is_some())
+                let earlier = before.as_ref().and_then(|before| before.position(version.as_str()));
+                share > Share::NONE && earlier.is_some_and(|position| !was_awaited.contains(&position))
             };
             if !split.split.shares.iter().any(keeps_share) {
                 let had_share =
