@@ -185,7 +185,7 @@ async fn sync_keeps_the_share_of_a_stable_version_without_heartbeats() {
     let registry = Cluster::start(1).await;
     let cases = [
         ("a", "v1=99 v2=1", &[9_900, 100][..]),
-        ("b", "v1=100 v2=0", &[10_000, 1]),
+        ("b", "v1=100 v2=0", &[10_000, 0]),
         ("c", "v1=1 v2=99", &[9_900]),
     ];
     for (ns, shares, _) in cases {
