@@ -86,7 +86,8 @@ pub struct Shared {
     pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) latest_figures: LatestFigures,
     pub(crate) renderings: Renderings,
-    /// Held from the check of a change of routes until it is applied, so that two changes cannot open a path together.
+    /// Held from the check of a change of routes until it is applied, so that two changes at this member cannot open a path
+    /// together. Changes at different members are not serialized.
     pub(crate) route_turn: Mutex<()>,
     /// Before, the state may be empty or far behind. Only tracked for adapters.
     has_been_ready: AtomicBool,

@@ -48,7 +48,8 @@ pub(crate) struct Origin {
 }
 
 /// What a client with a private address says about its own client, although it is no trusted proxy. An allow list
-/// rejects an outsider by it, and the operator learns of a proxy that `trusted_proxies` lacks. Public addresses are ignored, or any stranger could raise that problem.
+/// rejects an outsider by it, and the operator learns of a proxy that `trusted_proxies` lacks. Public addresses are ignored, or
+/// any stranger could raise that problem.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Hearsay {
     pub(crate) client: Option<IpAddr>,

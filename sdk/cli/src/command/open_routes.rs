@@ -15,7 +15,7 @@ use crate::output::Output;
 pub(super) struct Consent {
     /// What `off` on the command line asks for, in the words of a member's rejection.
     intended: Vec<Reason>,
-    /// `--yes`, or an earlier answer.
+    /// `--yes`, or an earlier confirmation.
     is_given: Cell<bool>,
     output: Output,
 }
