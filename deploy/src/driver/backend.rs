@@ -6,6 +6,7 @@ use std::time::Duration;
 use kenger_types::{Host, Node, ServiceVersion};
 use tokio_util::sync::CancellationToken;
 
+use super::pause::Pause;
 use crate::{CommandError, Result};
 
 /// The command that deploys.
@@ -103,8 +104,8 @@ pub(crate) trait Backend {
     /// Returns the error to exit with. Is called while the version's log still exists.
     async fn explain(&self, failure: &Self::Failure) -> CommandError;
 
-    /// Returns advice for the operator if stopping the version could destroy data. It is then not withdrawn.
-    async fn must_keep_running(&mut self) -> Result<Option<String>> {
+    /// Is called after a failure. With a result, nothing is withdrawn. Without one, no job may run any more.
+    async fn pause(&mut self) -> Result<Option<Pause>> {
         Ok(None)
     }
 

@@ -127,11 +127,15 @@ impl<'a, B: Backend> Deployment<'a, B> {
 
     /// Withdraws the version if that is safe, and returns the error to exit with.
     pub(super) async fn withdraw_for(&mut self, cause: CommandError) -> CommandError {
-        let advice = match self.backend.must_keep_running().await {
+        let advice = match self.backend.pause().await {
             // An unhealthy stable version must still come back after a reboot.
             Ok(None) if self.candidate.was_complete && self.rollout.is_none() => None,
             Ok(None) => self.withdraw().await,
-            Ok(advice) => advice,
+            Ok(Some(pause)) => {
+                let Candidate { version, rollback_command, .. } = &self.candidate;
+                let serving = self.registry.serving().await.ok();
+                Some(pause.advice(version, serving.as_ref(), rollback_command))
+            }
             Err(error) => Some(format!(
                 "Nothing was withdrawn, because it is unknown whether that is safe: {}\nRun this command again. To go back: {}",
                 error.describe().0,

@@ -19,7 +19,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::registry::Registry;
-use super::{Backend, Candidate, Deployment, Options, Tool, verdict};
+use super::{Backend, Candidate, Deployment, Options, Pause, Tool, verdict};
 use crate::{CommandError, Result, eventually};
 
 const OLD: &str = "v1";
@@ -48,7 +48,7 @@ struct Machine {
     mode: Mode,
     is_complete: Cell<bool>,
     /// Stopping the new version could destroy data.
-    has_data: bool,
+    pauses: bool,
 }
 
 struct Fake<'a> {
@@ -64,7 +64,7 @@ impl Machine {
     async fn new(client: &Client, name: String, mode: Mode) -> Self {
         let registry = Registry::with_client(client.clone(), name.parse().unwrap());
         client.add_namespace(&NamespaceAdd::new(registry.namespace.clone())).await.unwrap();
-        let machine = Self { registry, mode, is_complete: Cell::new(false), has_data: false };
+        let machine = Self { registry, mode, is_complete: Cell::new(false), pauses: false };
         machine.set_running(OLD, true).await;
         machine.registry.switch_to(&OLD.parse().unwrap()).await.unwrap();
         machine
@@ -238,9 +238,9 @@ impl Backend for Fake<'_> {
         CommandError::RolloutFailed(failure.clone())
     }
 
-    async fn must_keep_running(&mut self) -> Result<Option<String>> {
-        self.step("must_keep_running", async {}).await?;
-        Ok(self.machine.has_data.then(|| "wait".to_owned()))
+    async fn pause(&mut self) -> Result<Option<Pause>> {
+        self.step("pause", async {}).await?;
+        Ok(self.machine.pauses.then_some(Pause { keeps_running: true, old: None, is_old_stopped: false }))
     }
 
     async fn begin_withdrawal(&mut self) -> Result<()> {
@@ -350,7 +350,7 @@ async fn a_repeated_command_succeeds_after_an_error_or_a_kill_at_any_step() {
         // Those of a good version, and those of a withdrawal.
         for cause in [None, Some(("await_ready", Fault::Version))] {
             let (all, _) = fresh().machine().await.deploy(cause.as_slice()).await;
-            let steps = all.iter().skip_while(|step| cause.is_some() && **step != "must_keep_running");
+            let steps = all.iter().skip_while(|step| cause.is_some() && **step != "pause");
             for fault in steps.flat_map(|step| [(*step, Fault::Machine), (*step, Fault::Kill)]) {
                 let machine = fresh().machine().await;
                 let case = format!("{:?} {cause:?} {fault:?}", machine.mode);
@@ -373,9 +373,9 @@ async fn a_repeated_command_succeeds_after_an_error_or_a_kill_at_any_step() {
 async fn a_failure_that_needs_the_operator_is_undecided() {
     in_each_mode(async |fresh| {
         let late = ("await_ready", Fault::Version);
-        let machine = Machine { has_data: true, ..fresh().machine().await };
+        let machine = Machine { pauses: true, ..fresh().machine().await };
         let (steps, result) = machine.deploy(&[late]).await;
-        assert!(matches!(result, Some(Err(CommandError::Unconfirmed(text))) if text == "await_ready\nwait"));
+        assert!(matches!(result, Some(Err(CommandError::Unconfirmed(text))) if text.starts_with("await_ready\nThe site is")));
         assert!(!steps.contains(&"begin_withdrawal"));
 
         // It waits on, and starts nothing twice.
@@ -387,7 +387,7 @@ async fn a_failure_that_needs_the_operator_is_undecided() {
         assert!(matches!(result, Some(Err(CommandError::Unconfirmed(text))) if text.ends_with("go forward")));
 
         // Without knowing whether that is safe, it stops nothing.
-        let (steps, result) = fresh().machine().await.deploy(&[late, ("must_keep_running", Fault::Machine)]).await;
+        let (steps, result) = fresh().machine().await.deploy(&[late, ("pause", Fault::Machine)]).await;
         assert!(!steps.contains(&"begin_withdrawal"));
         assert!(matches!(result, Some(Err(CommandError::Unconfirmed(text))) if text.contains("Nothing was withdrawn")));
     })

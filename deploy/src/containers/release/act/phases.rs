@@ -19,7 +19,7 @@ use crate::containers::release::plan::{Caution, Change, DATA_WARNING};
 use crate::containers::release::project::definition::Order;
 use crate::containers::release::session::is_node_of;
 use crate::containers::{labels, metadata};
-use crate::driver::{Backend, Candidate, Tool};
+use crate::driver::{Backend, Candidate, Pause, Tool};
 use crate::process::terminal::{say, warn};
 use crate::{CommandError, Result};
 
@@ -144,13 +144,11 @@ impl Backend for Attempt<'_> {
         CommandError::RolloutFailed(format!("{namespace} {version} {}{data}", failure.problem))
     }
 
-    async fn must_keep_running(&mut self) -> Result<Option<String>> {
+    async fn pause(&mut self) -> Result<Option<Pause>> {
+        let old = self.way_back.as_ref().map(|way_back| way_back.previous.version.clone());
+        let is_old_stopped = self.plan.change.order == Order::StopFirst;
         if self.edits.has_given_up && self.edits.may_have_migrated {
-            return Ok(Some(format!(
-                "Its migration may have run, but {} is still old. Run this command again to release what the file names now. {}",
-                self.plan.change.service,
-                way_back::advice(self)
-            )));
+            return Ok(Some(Pause { keeps_running: false, old, is_old_stopped }));
         }
 
         if self.progress == Progress::Starting && self.plan.change.order == Order::StopFirst {
@@ -165,24 +163,9 @@ impl Backend for Attempt<'_> {
             (known, _) => known,
         };
 
-        let late = self.plan.steps.late_companions();
-        let advice = match (react(self.plan.change.order, self.plan.caution, self.progress), self.progress) {
-            (Reaction::GoBack, _) => return Ok(None),
-            (Reaction::KeepRunning, Progress::Starting) if !late.is_empty() => &format!(
-                "It keeps running. Run this command again to wait for it, and to update {}",
-                late.join(", ")
-            ),
-            (Reaction::KeepRunning, Progress::Starting) => {
-                "It keeps running. Run this command again to wait for it"
-            }
-            (Reaction::KeepRunning, _) => {
-                "It keeps running, because the old version may not work with its data. Release a fixed version"
-            }
-            (Reaction::StayDown, _) => {
-                "Nothing serves, because the file says `failure_action: pause`. Release a fixed version"
-            }
-        };
-        Ok(Some(format!("{advice}. {}", way_back::advice(self))))
+        let reaction = react(self.plan.change.order, self.plan.caution, self.progress);
+        let keeps_running = reaction == Reaction::KeepRunning;
+        Ok((reaction != Reaction::GoBack).then_some(Pause { keeps_running, old, is_old_stopped }))
     }
 
     async fn begin_withdrawal(&mut self) -> Result<()> {

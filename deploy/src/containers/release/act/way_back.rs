@@ -16,23 +16,6 @@ use crate::containers::release::records::previous::Previous;
 use crate::process::terminal::say;
 use crate::{CommandError, Result};
 
-/// Says how the operator gets the other version.
-pub(super) fn advice(attempt: &Attempt<'_>) -> String {
-    let service = attempt.service();
-    match &attempt.way_back {
-        _ if attempt.is_rollback() => {
-            format!(
-                "To return to the file's version: {}",
-                service.flags.release_line(&[service.name, "--again"])
-            )
-        }
-        Some(way_back) => {
-            format!("To go back to {}: {}", way_back.previous.version, attempt.rollback_command())
-        }
-        None => "There is no version to go back to".to_owned(),
-    }
-}
-
 /// Makes room for the old containers, if they need it. The workers stop only when the old ones replace them, so that no visitor waits
 /// for them.
 pub(super) async fn stop_new(attempt: &mut Attempt<'_>) -> Result<()> {
