@@ -34,6 +34,8 @@ DATABASE = {
 }
 NAMED = {"container_name": "${COMPOSE_PROJECT_NAME}"}
 SLEEPER = {"image": SERVERS, "command": "sleep 3600", "stop_signal": "SIGKILL"}
+WORKER = SLEEPER | {"restart": "unless-stopped"}
+ONE_SHOT = {"restart": "no"}
 NUMBERS = itertools.count()
 #: Concurrent tests share an engine, whose agents admit only one project to a namespace.
 PROCESS = os.environ.get("PYTEST_XDIST_WORKER", "")
@@ -60,7 +62,7 @@ def with_job(base: Layout, command: str = MIGRATE) -> Layout:
         web["environment"]["NEEDS_SCHEMA"] = "yes"
         common = {key: web[key] for key in ["image", "environment", "volumes", "depends_on"] if key in web}
         web["depends_on"] = {"migrate": COMPLETED}
-        worker = common | {"command": "sleep 3600", "stop_signal": "SIGKILL"}
+        worker = common | {"command": "sleep 3600", "stop_signal": "SIGKILL", "restart": "unless-stopped"}
         return services | {"migrate": common | {"command": command}, "worker": worker}
 
     return layout
@@ -86,10 +88,20 @@ class Notes(Project):
         self.layout = layout
         self.acknowledged: set[str] = set()
         self.failures: list[object] = []
+        self.update_config: Fields = {}
+
+    def declare_rollback(self) -> None:
+        """Later edits say that the old version is safe on the new data."""
+        self.update_config["failure_action"] = "rollback"
 
     def edit(self, name: str, fault: str = "", **variables: str) -> None:
         environment = {"NAME": name, "FAULT": fault, **variables}
         services = self.layout(service("node", self.namespace, command=SERVE, environment=environment))
+        if self.update_config:
+            deploy = services["web"].get("deploy", {})
+            config = deploy.get("update_config", {}) | self.update_config
+            services["web"] = services["web"] | {"deploy": deploy | {"update_config": config}}
+
         is_built = "build" in services["web"]
         if is_built:
             del services["web"]["image"]

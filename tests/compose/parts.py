@@ -1,7 +1,7 @@
 """Services with the code of the application in `notes.py`, and what the tests ask about them."""
 
 from launcher import eventually
-from notes import CODE, MIGRATE, SERVE, SLEEPER, alone, with_database
+from notes import CODE, MIGRATE, ONE_SHOT, SERVE, WORKER, alone, with_database
 from stack import SERVERS, service
 
 HEALTHY = {"condition": "service_healthy"}
@@ -10,8 +10,8 @@ IS_MIGRATED = "redis-cli -h db get schema | grep -q $$NAME"
 
 
 def part(web, **fields):
-    """Describes a service with the code and the variables of `web`."""
-    return SLEEPER | {"environment": web["environment"], "volumes": [CODE]} | fields
+    """Describes a service with the code and the variables of `web`. By default it is a worker."""
+    return WORKER | {"environment": web["environment"], "volumes": [CODE]} | fields
 
 
 def name_of(notes, service):
@@ -35,7 +35,7 @@ def with_init(command=MIGRATE, needs=None, **fields):
 
     def layout(web):
         services = with_database(**fields)(web)
-        return services | {"init": part(web, command=command, depends_on={"db": HEALTHY} | (needs or {}))}
+        return services | {"init": part(web, command=command, depends_on={"db": HEALTHY} | (needs or {}), **ONE_SHOT)}
 
     return layout
 
@@ -53,6 +53,8 @@ def front_and_back_end(**check):
 
     def layout(web):
         back_end = part(web, command=SERVE, volumes=[CODE, "data:/data"], healthcheck=health(**check))
+        # `service_healthy` declares its role.
+        del back_end["restart"]
         nginx = "sed s/web:/backend:/ /apps/proxy.conf > /tmp/proxy.conf; exec nginx -c /tmp/proxy.conf"
         front = {"command": ["sh", "-ec", nginx], "stop_signal": "SIGQUIT", "depends_on": {"backend": HEALTHY}}
         return {"web": web | front, "backend": back_end}
@@ -64,6 +66,7 @@ def like_frappe(web, health_path):
     """The front does not wait for the back end's health."""
     services = front_and_back_end(interval="5s")(web)
     services["web"] |= {"depends_on": {"backend": STARTED}, "restart": "always"}
+    services["backend"]["restart"] = "always"
     services["web"]["labels"]["kenger.health"] = health_path
     return services
 

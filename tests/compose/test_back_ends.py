@@ -1,7 +1,12 @@
 """What `kenger-release` does with a running dependency that has the same code, such as the back end of an nginx."""
 
+import os
+import re
+import signal
+
 import pytest
-from notes import DATABASE, MIGRATE, SLEEPER
+from launcher import eventually
+from notes import DATABASE, MIGRATE, ONE_SHOT, SLEEPER
 from parts import (
     HEALTHY,
     IS_MIGRATED,
@@ -30,6 +35,7 @@ def test_a_running_dependency_changes_and_goes_back_also_with_replicas(start):
 
 def test_the_back_end_of_a_labelled_front_changes_without_a_failed_request(start):
     notes = start(front_and_back_end())
+    notes.declare_rollback()
     with notes.visited():
         for name, fault, flags, code, left in [
             ("bad", "crash", [], 76, "v1"),
@@ -55,24 +61,28 @@ def test_a_front_goes_back_when_its_back_end_has_exited_for_good(start, health_p
         return services
 
     notes = start(layout)
+    notes.declare_rollback()
     notes.edit("v2")
     assert "backend-1 exited with code 3" in notes.release("--start-timeout=30s", code=76)
     assert (notes.kenger.request(notes.namespace), notes.lost()) == ((200, "v1"), set())
 
 
-def move_back_end(start, health_path, **fields):
+def move_back_end(start, health_path, failure_action):
     """Returns an unfinished release of v2, whose front has a former address of its back end."""
 
     def layout(web):
         services = like_frappe(web, health_path)
-        services["web"] |= fields
         hang_once = 'test $$NAME = v2 && mkdir /once && sleep 3600; exec "$$@"'
         services["backend"]["entrypoint"] = ["sh", "-c", hang_once, "-"]
         return services | {"squatter": SLEEPER | {"profiles": ["later"]}}
 
     notes = start(layout)
+    notes.update_config["failure_action"] = failure_action
     notes.edit("v2")
-    assert "another address" not in notes.release("--start-timeout=10s", code=75)
+    with notes.spawn("starting") as process:
+        template = '--format={{.Label "com.docker.compose.service"}}'
+        eventually(lambda: "web" in docker("ps", template, f"--filter=name={notes.directory.name}-").split())
+        os.killpg(process.pid, signal.SIGKILL)
 
     address = notes.inspect("range .NetworkSettings.Networks}}{{.IPAddress}}{{end", "backend")
     notes.compose("kill", "backend")
@@ -82,16 +92,16 @@ def move_back_end(start, health_path, **fields):
     return notes
 
 
-def test_a_front_is_not_restarted_if_the_file_says_pause(start):
-    notes = move_back_end(start, "/", deploy={"update_config": {"failure_action": "pause"}})
+def test_a_front_that_may_be_migrating_is_not_restarted(start):
+    notes = move_back_end(start, "/", "pause")
     before = runs(notes, "web")
-    notes.release("--start-timeout=5s", code=75)
+    assert "run `docker compose restart --no-deps web`" in notes.release("--start-timeout=5s", code=75)
     assert runs(notes, "web") == before
 
 
 @with_each_health_path
-def test_a_front_is_restarted_when_its_back_end_has_moved(start, health_path):
-    notes = move_back_end(start, health_path)
+def test_with_rollback_a_front_is_restarted_when_its_back_end_has_moved(start, health_path):
+    notes = move_back_end(start, health_path, "rollback")
     assert "may have another address" in notes.release("--start-timeout=20s")
     assert notes.kenger.request(notes.namespace) == (200, "v2")
 
@@ -106,7 +116,7 @@ def test_a_service_that_is_no_front_keeps_running_when_a_dependency_has_exited(s
     notes = start(layout, writes=False)
     notes.edit("v2", START_SECONDS=start_seconds)
     output = notes.release("--start-timeout=15s", code=75)
-    assert "worker-1 exited with code 1" in output
+    assert re.search("worker-1 (exited with code 1|keeps crashing)", output)
     assert (name_of(notes, "web"), notes.inspect(".State.Status")) == ("v2", "running")
 
 
@@ -116,12 +126,13 @@ def test_a_front_that_does_not_name_its_back_end_returns_with_it(start):
     def layout(web):
         services = front_and_back_end()(web)
         del services["web"]["depends_on"]
-        services["web"]["restart"] = "always"
+        services["web"]["restart"] = services["backend"]["restart"] = "always"
         if web["environment"]["NAME"] == "v2":
             services["web"]["command"] = "false"
         return services | {"assets": part(web, stop_signal="SIGTERM", stop_grace_period="5s")}
 
     notes = start(layout)
+    notes.declare_rollback()
     notes.edit("v2")
     assert "serves again" in notes.release(code=76)
     assert notes.kenger.request(notes.namespace) == (200, "v1")
@@ -132,7 +143,7 @@ def like_zammad(web):
     web["environment"]["REDIS"] = "db"
     services = front_and_back_end(start_period="30s" if web["environment"]["NAME"] == "v1" else "1s")(web)
     services["backend"]["entrypoint"] = ["sh", "-c", f'until {IS_MIGRATED}; do sleep 1; done; exec "$$@"', "-"]
-    init = part(web, command=MIGRATE, depends_on={"db": HEALTHY}, restart="on-failure")
+    init = part(web, command=MIGRATE, depends_on={"db": HEALTHY}, **ONE_SHOT)
     return services | {"db": DATABASE, "init": init}
 
 
@@ -147,23 +158,22 @@ def test_a_back_end_may_wait_for_a_migration_on_which_nothing_depends(start):
     assert (notes.read("schema"), notes.failures) == (["v1", "v2", "v3"], [])
 
 
-def test_a_migration_that_keeps_failing_is_no_worker_in_the_next_release(start):
+def test_a_failed_migration_runs_again_with_the_next_release(start):
     notes = start_and_migrate(start, like_zammad)
     notes.edit("v2", "migration")
     assert "which may be the cause" in notes.release("--start-timeout=2s", code=75)
 
     notes.edit("v3")
     notes.release()
-    before = runs(notes, "init")
     assert "stay on the newer version: init\n" in notes.release("--rollback")
-    assert (notes.read("schema"), runs(notes, "init")) == (["v1", "v3"], before)
+    assert notes.read("schema") == ["v1", "v3"]
 
 
 def test_a_back_end_that_may_be_migrating_is_not_stopped(start):
     notes = start(front_and_back_end())
     notes.layout = front_and_back_end(start_period="1s", retries=1)
     notes.edit("v2", LATE="yes")
-    assert "It keeps running" in notes.release("--start-timeout=2s", code=75)
+    assert "keeps running, because it may be migrating" in notes.release("--start-timeout=2s", code=75)
     before = runs(notes, "backend")
 
     with notes.spawn("updating backend") as process:

@@ -24,6 +24,7 @@ exec kenger files --port 8000 /tmp/site
 def test_a_site_is_released_broken_rolled_back_and_killed(kenger, project, mode):
     def edit(name):
         web = {
+            "deploy": {"update_config": {"failure_action": "rollback"}},
             "image": IMAGE,
             "entrypoint": ["sh", "-ec", SCRIPT],
             "healthcheck": {"disable": True},
@@ -97,7 +98,7 @@ def test_a_job_and_a_worker_follow_the_plan_of_the_dry_run(kenger, project):
 
     edit("v2")
     plan, _ = kenger.release(project, "--dry-run").split("This was a dry run")
-    assert (project.ids(), "guess" in plan) == (ids, False)
+    assert project.ids() == ids
     with kenger.load("parts", ["GET"]) as responses:
         assert kenger.release(project).startswith(plan)
         assert versions() == ("v2", "v2")

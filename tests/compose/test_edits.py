@@ -1,15 +1,15 @@
-"""A release starts only what its plan has named, while the file or an image changes, as by the next `git pull`."""
+"""A release reads the Compose file once, so an edit or a build, as by the next `git pull`, has no effect on it."""
+
+import json
 
 import pytest
-from launcher import eventually
-from notes import NAMED, alone, with_database, with_job
-from parts import await_exit, name_of, part, runs
-from stack import SERVERS, docker
+from notes import CODE, NAMED, ONE_SHOT, alone, with_database, with_job
+from parts import HEALTHY, await_exit, health, name_of, part, runs
+from stack import SERVERS, docker, run
 
 OVERLAP = {"deploy": {"update_config": {"order": "start-first"}}}
-PAUSE = {"deploy": {"update_config": {"failure_action": "pause"}}}
-#: Rewrites v2 to v3 in the file, before the first command of `docker` that matches a pattern.
-EDIT_BEFORE = """case "$*" in *--dry-run*) ;; {pattern}) sed -i s/'"v2"'/'"v3"'/g compose.yaml ;; esac"""
+#: Breaks both files before the first command of `docker` that gets the resolved model.
+BREAK_FILES = """case "$*" in *--project-name=*) echo '"<<<' | tee compose.yaml > .env ;; esac"""
 
 
 def release_with_edit_during_the_job(notes, edit, *flags):
@@ -20,142 +20,159 @@ def release_with_edit_during_the_job(notes, edit, *flags):
         edit()
         docker("exec", "--detach", job, "touch", "/finish")
         output = process.stdout.read()
-    print(output)
-    return process.returncode, output
+    assert process.returncode == 0, output
+    return output
 
 
-@pytest.mark.parametrize("edit", ["next version", "broken file"])
-def test_stop_first_starts_the_version_whose_migration_has_run(start, edit):
+def assert_running(notes, name, *services):
+    states = [(name_of(notes, service), notes.inspect(".State.Status", service)) for service in services]
+    assert states == [(name, "running")] * len(services)
+
+
+@pytest.mark.parametrize("fields", [NAMED, OVERLAP], ids=["stop-first", "start-first"])
+def test_an_edit_during_the_migration_reaches_no_container(start, fields):
+    def edit():
+        notes.sections["configs"]["site"]["content"] = "green"
+        notes.edit("v3")
+
     pre_start = [{"command": ["redis-cli", "-h", "db", "append", "schema", "hook "]}]
     hooks = {"pre_start": pre_start, "post_start": [{"command": "touch /hooked"}]}
-    notes = start(with_job(with_database(**NAMED, **hooks)))
-    name = "v3" if edit == "next version" else '${"'
+    notes = start(with_job(with_database(configs=["site"], **fields, **hooks)), configs={"site": {"content": "blue"}})
     with notes.visited():
-        code, output = release_with_edit_during_the_job(notes, lambda: notes.edit(name))
-    notes.edit("v3")
+        release_with_edit_during_the_job(notes, edit, "--now")
 
-    assert (code, "has changed since the plan" in output) == (0, True)
-    assert [name_of(notes, service) for service in ["web", "worker"]] == ["v2", "v2"]
-    assert notes.inspect(".State.Status", "worker") == "running"
+    assert_running(notes, "v2", "web", "worker")
     assert (notes.read("schema"), notes.failures) == (["v1", "hook", "v2", "hook"], [])
-    notes.compose("exec", "-T", "web", "test", "-e", "/hooked")
-
-
-def test_after_a_canary_the_worker_stays_old_and_is_named(start):
-    notes = start(with_job(with_database(**OVERLAP)))
-    before = runs(notes, "worker")
-    code, output = release_with_edit_during_the_job(notes, lambda: notes.edit("v3"))
-    assert (code, output.count("still old, and those that have stopped stay down: worker")) == (75, 1)
-    assert (name_of(notes, "web"), runs(notes, "worker")) == ("v2", before)
+    assert notes.compose("exec", "-T", "web", "cat", "/hooked", "/site") == "blue"
 
     notes.release("--now")
-    assert [name_of(notes, service) for service in ["web", "worker"]] == ["v3", "v3"]
+    assert_running(notes, "v3", "web", "worker")
 
 
-@pytest.mark.parametrize(("order", "status"), [("start-first", "running"), ("stop-first", "created")])
-def test_an_edit_as_a_worker_is_created_starts_nothing_of_it(start, order, status):
+def test_broken_files_do_not_disturb_a_release_and_a_plain_up_keeps_its_containers(start):
     def layout(web):
-        services = with_database(deploy={"update_config": {"order": order}})(web)
-        return services | {"worker": part(web, depends_on=["web"])}
+        web["environment"]["PRICE"] = "$$5 'or' \"so\"\\n"
+        limits = {"mem_limit": "512m", "memswap_limit": -1, "ulimits": {"core": 0}}
+        services = with_job(alone(secrets=["key"], **limits))(web)
+        services["web"]["depends_on"]["debug"] = {"condition": "service_started", "required": False}
+        return services | {"debug": part(web, profiles=["debug"])}
 
-    notes = start(layout)
+    variables = 'output="a $$b \\\\ c\\n\\n"'
+    notes = start(alone(), secrets={"key": {"environment": "output"}})
+    notes.layout = layout
     notes.edit("v2")
-    with notes.traced(EDIT_BEFORE.format(pattern='*" up "*" worker "*')):
-        assert "still old" in notes.release("--now", code=75)
-    assert (name_of(notes, "web"), notes.inspect(".State.Status", "worker")) == ("v2", status)
-    assert status != "running" or name_of(notes, "worker") == "v1"
+    (notes.directory / ".env").write_text(variables)
+    with notes.traced(BREAK_FILES):
+        notes.release()
 
-    notes.release("--now")
-    assert [name_of(notes, service) for service in ["web", "worker"]] == ["v3", "v3"]
-    assert notes.inspect(".State.Status", "worker") == "running"
+    notes.edit("v2")
+    (notes.directory / ".env").write_text(variables)
+    assert_running(notes, "v2", "web", "worker")
+    assert json.dumps("PRICE=$5 'or' \"so\"\\n") in notes.inspect("json .Config.Env")
+    assert run("docker", "exec", *notes.ids("web"), "cat", "/run/secrets/key").stdout == "a $b \\ c\n\n"
+
+    before = runs(notes, "web", "worker")
+    notes.compose("up", "-d")
+    assert (runs(notes, "web", "worker"), notes.ids("debug")) == (before, set())
 
 
-def test_an_image_that_is_built_meanwhile_reaches_no_worker(start):
-    def build():
-        (notes.directory / "Dockerfile").write_text(f"FROM {SERVERS}\nLABEL build=next")
+def test_an_edit_while_the_site_starts_leaves_no_worker_down(start):
+    notes = start(lambda web: alone(healthcheck=health())(web) | {"worker": part(web, depends_on={"web": HEALTHY})})
+    notes.edit("v2", LATE="yes")
+    with notes.spawn("starting") as process:
+        notes.await_log("waiting")
+        notes.edit("v3")
+        notes.let_listen()
+        output = process.stdout.read()
+    assert process.returncode == 0, output
+    assert_running(notes, "v2", "web", "worker")
+
+
+@pytest.mark.parametrize("fields", [{}, OVERLAP], ids=["stop-first", "start-first"])
+def test_an_image_that_is_built_meanwhile_reaches_no_container(start, fields):
+    def build(label):
+        (notes.directory / "Dockerfile").write_text(f"FROM {SERVERS}\nLABEL build={label}")
         docker("build", f"--tag={image}", notes.directory)
 
-    image = "kenger-test/edited:latest"
+    def builds():
+        return [notes.inspect(".Config.Labels.build", service) for service in ["web", "worker"]]
+
+    image = f"kenger-test/edited-{len(fields)}:1.0"
     docker("tag", SERVERS, image)
-    notes = start(with_job(with_database(image=image, **OVERLAP)))
-    before = runs(notes, "worker")
-    code, output = release_with_edit_during_the_job(notes, build, "--now")
-    assert (code, "still old" in output, runs(notes, "worker")) == (75, True, before)
+    notes = start(with_job(with_database(image=image, **fields)))
+    build("planned")
+    output = release_with_edit_during_the_job(notes, lambda: build("next"), "--now")
+    assert (builds(), output.count("has changed since the plan")) == (["planned"] * 2, 1)
+    assert notes.kenger.request(notes.namespace) == (200, "v2")
+    assert docker("images", "--quiet", f"localhost/kenger-planned/{notes.inspect('.Image')[7:19]}") == ""
+
+    notes.edit("v2")
+    notes.release("--now")
+    assert builds() == ["next"] * 2
 
 
-def test_an_edit_of_another_service_changes_nothing(start):
-    def edit():
-        file = notes.directory / "compose.yaml"
-        file.write_text(file.read_text().replace("--protected-mode no", "--protected-mode no --port 6379"))
+@pytest.mark.parametrize("way", ["a subdirectory", "--file", "COMPOSE_FILE"])
+def test_the_containers_name_the_directory_that_compose_would(start, kenger, way):
+    notes = start(alone("./data:/data"))
+    notes.edit("v2")
+    below = notes.directory / "below"
+    below.mkdir()
+    flags = ["--file=../compose.yaml"] if way == "--file" else []
+    if way == "COMPOSE_FILE":
+        (below / ".env").write_text("COMPOSE_FILE=../compose.yaml")
 
-    notes = start(with_job(with_database(**OVERLAP)))
-    code, output = release_with_edit_during_the_job(notes, edit, "--now")
-    assert (code, "has changed since" in output, name_of(notes, "worker")) == (0, False, "v2")
+    run(kenger.directory / "kenger-release", "web", "--now", *flags, cwd=below)
+    assert notes.inspect('index .Config.Labels "com.docker.compose.project.working_dir"') == str(notes.directory)
+    assert "nothing has changed" in notes.release()
+
+
+def with_shared_volumes(web):
+    services = with_job(with_database(volumes_from=["migrate"]))(web)
+    services["web"]["volumes"] = []
+    services["migrate"]["volumes"] = [CODE, "data:/data", "/anonymous"]
+    services["worker"] |= {"volumes": [], "volumes_from": ["web"]}
+    return services | {
+        "init": part(web, command="sh -c 'echo $$NAME >> /data/inits'", volumes=["data:/data"], **ONE_SHOT)
+    }
 
 
 @pytest.mark.parametrize(
-    ("layout", "pattern"),
-    [
-        (with_job(with_database()), '*" up "*" migrate "*'),
-        (with_job(with_database(**PAUSE)), '*" up "*" web "*'),
-        (alone(**PAUSE), '"network disconnect"*'),
-        (with_database(scale=2), '*" up "*" web "*'),
-    ],
-    ids=["as the job is created", "as the service is created", "without a job", "start-first"],
+    ("fault", "action"), [("migration", "rollback"), ("migration", "pause"), ("crash", "rollback")]
 )
-def test_an_edit_before_anything_has_run_leaves_the_old_version(start, layout, pattern):
-    notes = start(layout)
-    notes.edit("v2")
-    with notes.visited(), notes.traced(EDIT_BEFORE.format(pattern=pattern)):
-        output = notes.release(code=76)
+def test_the_old_version_returns_whole_with_volumes_from(start, fault, action):
+    notes = start(with_shared_volumes)
+    await_exit(notes)
+    notes.compose("exec", "-T", "web", "sh", "-c", "echo kept | tee /anonymous/file /data/file")
+    notes.update_config["failure_action"] = action
+    notes.edit("v2", fault)
+    notes.release(code=75 if action == "pause" else 76)
+    if action == "pause":
+        notes.release("--rollback")
 
-    assert "has changed since the plan" in output
-    assert "still names this version" not in output
-    assert (notes.kenger.request(notes.namespace), notes.failures) == ((200, "v1"), [])
-    assert set(notes.read("schema")) <= {"v1"}
-    assert '"NAME=v3"' not in notes.inspect("json .Config.Env")
-
-
-@pytest.mark.parametrize(("content", "code"), [("blue", 0), ("green", 75)])
-def test_a_copied_file_is_only_that_of_the_plan(start, content, code):
-    def edit():
-        notes.sections["configs"]["site"]["content"] = content
-        notes.edit("v3")
-
-    notes = start(with_job(with_database(configs=["site"])), configs={"site": {"content": "blue"}})
-    ended, output = release_with_edit_during_the_job(notes, edit)
-    assert ended == code
-    if code == 0:
-        assert (name_of(notes, "web"), notes.compose("exec", "-T", "web", "cat", "/site")) == ("v2", "blue")
-    else:
-        assert "Run this command again" in output
-        notes.release()
-        assert (name_of(notes, "web"), notes.compose("exec", "-T", "web", "cat", "/site")) == ("v3", "green")
+    assert notes.kenger.request(notes.namespace) == (200, "v1")
+    assert_running(notes, "v1", "web", "worker")
+    for service in ["web", "worker"]:
+        assert notes.compose("exec", "-T", service, "cat", "/anonymous/file", "/data/file").split() == ["kept"] * 2
+    if fault == "migration":
+        notes.compose("restart", "--timeout=1")
+        assert "v2" not in notes.compose("exec", "-T", "web", "cat", "/data/inits")
 
 
-def test_after_a_failed_job_the_old_version_returns_with_its_volumes_files_and_workers(start):
+def test_after_a_failed_job_the_old_containers_themselves_return(start):
     def layout(web):
         hook = {"post_start": [{"command": "touch /hooked"}]}
         services = with_job(with_database(configs=["site"], **hook, **NAMED))(web)
-        services["web"]["volumes"] = [*web["volumes"], "/anonymous"]
-        services["worker"] |= {"configs": ["site"]}
-        return services | {"sidecar": part(web, network_mode="service:web"), "init": part(web, command="true")}
+        return services | {"sidecar": part(web, network_mode="service:web")}
 
     notes = start(layout, configs={"site": {"content": "blue"}})
-    await_exit(notes)
-    notes.compose("exec", "-T", "web", "sh", "-c", "echo kept > /anonymous/file")
+    before = notes.ids("web", "worker", "sidecar")
     notes.sections["configs"]["site"]["content"] = "green"
+    notes.declare_rollback()
     notes.edit("v2", "migration")
     with notes.visited():
         assert "serves again" in notes.release(code=76)
 
-    assert [name_of(notes, service) for service in ["web", "worker", "sidecar"]] == ["v1"] * 3
-    assert notes.compose("exec", "-T", "web", "cat", "/anonymous/file", "/site", "/hooked").split() == ["kept", "blue"]
-    assert notes.compose("exec", "-T", "worker", "cat", "/site") == "blue"
+    assert notes.ids("web", "worker", "sidecar") == before
+    assert notes.compose("exec", "-T", "web", "cat", "/site", "/hooked") == "blue"
     assert notes.compose("exec", "-T", "sidecar", "curl", "-s", "127.0.0.1:8000") == "v1"
     assert (notes.lost(), notes.failures) == (set(), [])
-
-    # The one-shot was created, and has not run.
-    notes.edit("v2")
-    notes.release("--now")
-    eventually(lambda: notes.inspect(".State.Status", "init"), "exited")

@@ -12,8 +12,6 @@ from parts import (
     name_of,
     part,
     runs,
-    start_and_migrate,
-    with_init,
     write_built_project,
 )
 from stack import SERVERS, Project, docker, service
@@ -21,7 +19,7 @@ from stack import SERVERS, Project, docker, service
 
 def test_a_worker_that_has_inherited_the_labels_is_released_and_rolled_back(start):
     def layout(web):
-        worker = web | {"command": "sleep 3600", "stop_signal": "SIGKILL", "depends_on": ["web"]}
+        worker = web | {"command": "sleep 3600", "stop_signal": "SIGKILL", "depends_on": ["web"], "restart": "always"}
         return alone(None)(web) | {"worker": worker}
 
     notes = start(layout, writes=False)
@@ -69,7 +67,7 @@ def test_a_service_that_never_pulls_gets_the_image_that_another_one_builds(start
         assert f"CODE={code}" in notes.inspect("json .Config.Env")
 
 
-def test_the_build_of_an_image_that_two_jobs_share_is_no_edit(start):
+def test_the_build_of_an_image_that_two_jobs_share_reaches_both(start):
     def add_jobs(services):
         tools = {"image": f"{notes.directory.name}-tools", "command": "true"}
         services["first"] = tools | {"build": ".", "pull_policy": "build"}
@@ -141,21 +139,6 @@ def test_a_failed_pull_of_an_image_that_nothing_builds_changes_nothing(start):
     assert runs(notes, "web", "worker") == before
 
 
-def test_a_running_migration_is_not_killed_by_the_next_release(start):
-    notes = start_and_migrate(start, with_init())
-    notes.edit("v2", "slow migration")
-    notes.release("--now")
-    before = runs(notes, "web", "init")
-
-    notes.edit("v3")
-    assert "docker rm -f" in notes.release("--now", code=73)
-    assert runs(notes, "web", "init") == before
-
-    docker("rm", "-f", *notes.ids("init"))
-    notes.release("--now")
-    eventually(lambda: notes.read("schema"), ["v1", "v3"])
-
-
 @pytest.mark.parametrize(("is_node", "code"), [(True, 73), (False, 0)])
 def test_a_service_does_not_start_while_its_workers_name_leads_to_another_node(start, kenger, tmp_path, is_node, code):
     # Concurrent tests share the network.
@@ -182,23 +165,34 @@ def test_a_named_check_runs_although_the_health_check_is_a_connection(start, ken
     assert "No request tests this version" in notes.release("--dry-run")
 
     kenger.ctl("policy", "set", notes.namespace, "--check=/cart")
-    output = notes.release(code=76)
+    output = notes.release(code=75)
     assert ("GET /cart responds with 500" in output, "No request tests" in output) == (True, False)
 
 
-def test_a_volume_that_cannot_be_mounted_fails_before_the_migration(start):
+@pytest.mark.parametrize(
+    ("name", "mount"),
+    [
+        ("web", "share:/srv"),
+        ("worker", "share:/new"),
+        ("worker", "foreign:/srv"),
+        ("worker", {"type": "bind", "source": "/no/such/directory", "target": "/srv"}),
+    ],
+    ids=["driver", "driver of a worker", "external", "bind"],
+)
+def test_a_volume_that_cannot_be_mounted_fails_before_the_migration(start, name, mount):
     unmountable = {"driver_opts": {"type": "none", "o": "bind", "device": "/no/such/directory"}}
-    notes = start(with_job(with_database()), volumes={"share": unmountable})
+    notes = start(with_job(with_database()))
+    notes.sections["volumes"] |= {"share": unmountable, "foreign": {"external": True}}
+    before = runs(notes, "web", "worker", "migrate")
 
-    def layout(web, base=notes.layout):
-        services = base(web)
-        return services | {"web": services["web"] | {"volumes": [CODE, "share:/srv"]}}
-
-    notes.layout = layout
     notes.edit("v2")
-    with notes.visited():
-        assert "cannot create a container of web" in notes.release(code=76)
-    assert (notes.read("schema"), notes.failures) == (["v1"], [])
+    edit_services(notes, lambda services: services[name].update(volumes=[CODE, mount]))
+    assert "a volume cannot be mounted" in notes.release(code=76)
+    assert runs(notes, "web", "worker", "migrate") == before
+    assert docker("ps", "--all", "--quiet", f"--filter=name={notes.directory.name}-kenger") == ""
+
+    del notes.sections["volumes"]["foreign"]
+    notes.edit("v2")
 
 
 def test_subpaths_are_released_and_no_dry_run_fills_one(start):

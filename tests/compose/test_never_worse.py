@@ -78,6 +78,7 @@ def update_with_kenger(notes, case):
     assert notes.kenger.request(notes.namespace) == (200, "v2")
     schema = notes.read("schema")
 
+    notes.declare_rollback()
     notes.edit("bad", case.fault)
     output = notes.release(code=76)
     assert "Data may have changed" in output or case.fault != "migration"

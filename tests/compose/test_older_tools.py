@@ -1,4 +1,4 @@
-"""`kenger-release` with the Compose of Debian 13, and with the scripts and records of releases 0.7 to 0.11."""
+"""`kenger-release` with the Compose of Debian 13, and with the records of earlier releases."""
 
 import json
 import os
@@ -8,7 +8,7 @@ from contextlib import closing, contextmanager
 import pytest
 from launcher import ROOT
 from notes import DATABASE, NAMED, Notes, alone, with_database, with_job
-from parts import await_exit, start_and_migrate, with_init, write_built_project
+from parts import await_exit, name_of, part, start_and_migrate, with_init, write_built_project
 from stack import PREFIX, docker, run
 
 OLD_BINS = {
@@ -79,22 +79,11 @@ def test_an_old_compose_names_the_external_network_by_its_id(kenger, old_compose
         assert (notes.lost(), notes.failures) == (set(), [])
 
 
-@pytest.mark.parametrize(
-    ("commit", "fields"),
-    [("635748f5", {}), ("033bb8b8", {"build": "."}), ("051d1a11", {}), ("57b2208b", {}), ("7d04afbb", {})],
-    ids=["0.7", "0.8", "0.9", "0.10", "0.11"],
-)
-def test_the_script_of_an_earlier_release_releases_and_rolls_back(kenger, tmp_path, commit, fields):
+def test_the_script_of_an_earlier_release_is_rejected(kenger, start):
+    notes = start(alone())
     script = kenger.directory / "released-script"
-    script.write_text(run("git", "show", f"{commit}:kenger-release", cwd=ROOT).stdout)
-    with closing(Notes(kenger, tmp_path, alone("/data", **fields))) as notes:
-        notes.start()
-        notes.edit("v2")
-        with notes.visited():
-            for flags, name in [([], "v2"), (["--rollback"], "v1")]:
-                run("sh", script, "web", *flags, cwd=notes.directory)
-                notes.expect(name)
-        assert (notes.lost(), notes.failures) == (set(), [])
+    script.write_text(run("git", "show", "09d0a006:kenger-release", cwd=ROOT).stdout)
+    assert "update your clone" in run("sh", script, "web", cwd=notes.directory, code=64).stderr
 
 
 @needs_old_releases
@@ -139,21 +128,20 @@ def test_a_killed_release_by_an_earlier_program_is_undone(kenger, start, release
 
 
 @needs_old_releases
-def test_a_record_of_0_10_revives_no_removed_container(kenger, start):
-    """That release also reads the record of this one."""
-    notes = start_and_migrate(start, with_init())
+def test_a_release_with_guessed_roles_is_rolled_back_without_a_declaration(kenger, start):
+    def layout(web):
+        services = with_init()(web) | {"worker": part(web)}
+        del services["init"]["restart"], services["worker"]["restart"]
+        return services
+
+    notes = start_and_migrate(start, layout)
     notes.edit("v2")
-    notes.release("--now")
-    await_exit(notes)
-    notes.edit("v3")
-    with old_release(kenger, "0.10"):
-        notes.release("--now")
+    with old_release(kenger, "0.12"):
+        assert "a guess" in notes.release("--now")
     await_exit(notes)
 
-    notes.compose("rm", "--force", "init")
-    notes.edit("v4")
-    assert "init may be a migration" in notes.release("--now")
-    assert (notes.ids("init"), notes.read("schema")) == (set(), ["v1", "v2", "v3"])
+    notes.release("--rollback")
+    assert [name_of(notes, service) for service in ["web", "worker"]] == ["v1", "v1"]
 
 
 def test_a_dry_run_of_compose_2_38_builds_nothing(start, compose_2_38):

@@ -1,4 +1,4 @@
-"""What `kenger-release` does with a service that has exited, such as a migration on which nothing depends."""
+"""What `kenger-release` does with a one-shot, such as a migration on which nothing depends."""
 
 import os
 import signal
@@ -11,7 +11,6 @@ from parts import (
     STARTED,
     health,
     release_with_late_migration,
-    runs,
     start_and_migrate,
     with_init,
     with_needed_init,
@@ -28,22 +27,21 @@ from stack import docker
     ],
     ids=["one replica", "after the service", "replicas"],
 )
-def test_a_service_that_has_exited_runs_again_but_not_in_a_rollback(start, layout, mode):
+def test_a_one_shot_runs_again_but_not_in_a_rollback(start, layout, mode):
     notes = start_and_migrate(start, layout)
     notes.edit("v2")
     assert notes.release().startswith(f"web: {mode}")
     eventually(lambda: notes.read("schema"), ["v1", "v2"])
 
     eventually(lambda: notes.inspect(".State.Status", "init"), "exited")
-    before = runs(notes, "init")
     output = notes.release("--rollback")
     assert "stay on the newer version: init\n" in output
     assert "Data may have changed" in output
     assert notes.kenger.request(notes.namespace) == (200, "v1")
-    assert runs(notes, "init") == before
+    assert (notes.read("schema"), notes.ids("init")) == (["v1", "v2"], set())
 
 
-def test_a_service_that_has_exited_starts_only_once_the_old_version_has_stopped(start):
+def test_a_one_shot_starts_only_once_the_old_version_has_stopped(start):
     notes = start_and_migrate(start, with_init())
     [old] = notes.ids("web")
     since = notes.inspect(".State.FinishedAt", "init")
@@ -56,7 +54,7 @@ def test_a_service_that_has_exited_starts_only_once_the_old_version_has_stopped(
     assert events.index(f"die {old}") < events.index(f"start {init}")
 
 
-def test_a_service_that_has_exited_is_not_awaited_and_its_failure_is_a_warning(start):
+def test_a_one_shot_is_not_awaited_and_its_failure_is_a_warning(start):
     notes = start_and_migrate(start, with_init())
     notes.edit("v2", "migration")
     assert "init-1 exited with code 4. To run it again: docker compose up -d --no-deps init" in notes.release()
@@ -64,18 +62,6 @@ def test_a_service_that_has_exited_is_not_awaited_and_its_failure_is_a_warning(s
     notes.edit("v3", "slow migration")
     notes.release()
     assert notes.inspect(".State.Status", "init") == "running"
-
-
-def test_a_migration_that_is_restarted_after_its_failure_is_a_warning(start):
-    def layout(web):
-        script = "test $$NAME = v1 || { mkdir /failed && exit 1; sleep 3600; }"
-        services = with_init(["sh", "-c", script])(web)
-        services["init"]["restart"] = "on-failure"
-        return services
-
-    notes = start_and_migrate(start, layout)
-    notes.edit("v2")
-    assert "init-1 has failed and was restarted" in notes.release()
 
 
 def test_a_version_that_fails_during_its_migration_is_tested_again(start):
@@ -97,6 +83,7 @@ def test_a_version_that_exits_during_its_migration_is_started_again(start, field
         # A canary would not start before the end of the migration.
         release_with_late_migration(notes, *(["--now"] if "scale" in fields else []))
 
+        notes.declare_rollback()
         notes.edit("v3", "crash")
         notes.release(code=76)
     assert (notes.kenger.request(notes.namespace), notes.failures) == ((200, "v2"), [])
@@ -113,7 +100,7 @@ def test_a_version_that_has_recovered_does_not_fail_with_its_migration(start):
     assert (process.returncode, "init-1 exited with code 137" in output) == (0, True), output
 
 
-def test_a_service_that_has_failed_with_a_release_runs_again_with_its_retry(start):
+def test_a_one_shot_that_has_failed_with_a_release_runs_again_with_its_retry(start):
     def layout(web):
         unless_locked = "test $$NAME = v1 || redis-cli -h db exists locked | grep -q 0"
         entrypoint = ["sh", "-ec", f'{unless_locked}; exec "$$@"', "-"]
@@ -123,6 +110,7 @@ def test_a_service_that_has_failed_with_a_release_runs_again_with_its_retry(star
 
     notes = start_and_migrate(start, layout)
     notes.compose("exec", "-T", "db", "redis-cli", "set", "locked", "yes")
+    notes.declare_rollback()
     notes.edit("v2")
     notes.release(code=76)
     eventually(lambda: notes.inspect(".State.ExitCode", "init"), "1")
@@ -132,7 +120,7 @@ def test_a_service_that_has_failed_with_a_release_runs_again_with_its_retry(star
     eventually(lambda: notes.read("schema"), ["v1", "v2"])
 
 
-def test_a_service_that_has_exited_runs_again_with_an_undone_version_but_not_with_another_change(start):
+def test_a_one_shot_runs_again_with_an_undone_version_and_with_each_change(start):
     notes = start_and_migrate(start, with_init())
     notes.edit("v2")
     notes.release("--now")
@@ -142,14 +130,13 @@ def test_a_service_that_has_exited_runs_again_with_an_undone_version_but_not_wit
     eventually(lambda: notes.read("schema"), ["restored", "v2"])
 
     eventually(lambda: notes.inspect(".State.Status", "init"), "exited")
-    before = runs(notes, "init")
     notes.layout = with_init(hostname="changed")
     notes.edit("v2")
     notes.release("--now")
-    assert (notes.inspect(".Config.Hostname"), runs(notes, "init")) == ("changed", before)
+    eventually(lambda: notes.read("schema"), ["restored", "v2", "v2"])
 
 
-def test_a_service_that_has_exited_runs_once_after_a_kill(start):
+def test_a_one_shot_runs_once_after_a_kill(start):
     notes = start_and_migrate(start, with_init(needs={"web": HEALTHY}, healthcheck=health()))
     notes.edit("v2", LATE="yes")
     with notes.spawn("starting") as process:

@@ -1,11 +1,11 @@
-"""The dry run of `kenger-release`, and the results of its guesses. `deploy/tests/scenarios` tests the plans."""
+"""The dry run of `kenger-release`, and the one-shots before a canary. `deploy/tests/scenarios` tests the plans."""
 
 import os
 import signal
 
 import pytest
 from launcher import eventually
-from notes import CODE, DATABASE, MIGRATE, SERVE, alone, with_database, with_job
+from notes import DATABASE, MIGRATE, ONE_SHOT, alone, with_database, with_job
 from parts import (
     STARTED,
     await_exit,
@@ -62,7 +62,7 @@ def test_a_dry_run_changes_nothing_and_prints_the_plan_of_the_release(start, lay
 
 
 def test_the_plan_names_a_service_with_a_profile_that_has_never_run(start):
-    notes = start(lambda web: alone()(web) | {"seed": part(web, profiles=["manual"])}, writes=False)
+    notes = start(lambda web: alone()(web) | {"seed": part(web, profiles=["manual"], restart="no")}, writes=False)
     notes.edit("v2")
     output = notes.release("--now")
     assert ("seed  left alone  its profile is inactive" in output, output.count("seed")) == (True, 1)
@@ -172,51 +172,6 @@ def test_a_first_release_warns_once_of_an_orphan_and_describes_no_canary(start):
     assert (output.count("orphan containers"), output.count("canary")) == (1, 1)
 
 
-def test_a_pruned_one_shot_runs_again_only_with_a_record_of_its_command(start):
-    def release_after_prune(name):
-        notes.compose("rm", "--force", "init")
-        notes.edit(name)
-        return notes.release("--now")
-
-    notes = start_and_migrate(start, with_init())
-    notes.edit("v2")
-    notes.release("--now")
-    await_exit(notes)
-    release_after_prune("v3")
-    eventually(lambda: notes.read("schema"), ["v1", "v2", "v3"])
-
-    await_exit(notes)
-    notes.layout = with_init(f"{MIGRATE} --seed")
-    assert "init may be a migration" in release_after_prune("v4")
-    assert notes.ids("init") == set()
-
-    notes.edit("v5", "crash")
-    assert "init has no container, and has not run" in notes.release(code=76)
-
-
-def test_a_pruned_one_shot_runs_again_after_a_release_that_has_kept_it(start):
-    def layout(init):
-        def services(web):
-            shared = with_init()(web) | {"static": part(web, command="true")}
-            return shared | {"init": shared["init"] | {"environment": {"NAME": init, "REDIS": "db"}}}
-
-        return services
-
-    notes = start_and_migrate(start, layout("v1"))
-    for name in ["v2", "v3"]:
-        notes.layout = layout("v2")
-        notes.edit(name)
-        output = notes.release("--now")
-        await_exit(notes)
-    assert "one-shot, kept" in output
-
-    notes.compose("rm", "--force", "init", "static")
-    notes.layout = layout("v4")
-    notes.edit("v4")
-    notes.release("--now")
-    eventually(lambda: notes.read("schema"), ["v1", "v2", "v4"])
-
-
 @pytest.mark.parametrize("name", ["v2", "v3"], ids=["only the limit changes", "with the next version"])
 def test_a_one_shot_that_ran_out_of_memory_runs_again(start, name):
     def limited(memory):
@@ -273,7 +228,7 @@ def test_a_canary_keeps_waiting_for_its_migration_after_a_kill(start, fields):
     assert (notes.read("schema"), notes.failures) == (["v1", "v2"], [])
 
 
-def test_a_waiting_canary_continues_once_its_one_shot_is_declared(start):
+def test_a_waiting_canary_continues_once_its_one_shot_is_left_alone(start):
     notes = start_before_slow_migration(start, AFTER_CANARY)
     notes.compose("exec", "-T", "db", "redis-cli", "append", "schema", "v2")
     with notes.spawn("gets no requests until") as process:
@@ -301,53 +256,13 @@ def test_a_waiting_canary_that_exits_is_started_again(start):
 
 def test_a_canary_does_not_wait_for_ever(start):
     def layout(web):
-        return alone(None, scale=2)(web) | {"init": part(web, command=["sh", "-c", "test $$NAME = v1 || sleep 3600"])}
+        init = part(web, command=["sh", "-c", "test $$NAME = v1 || sleep 3600"], **ONE_SHOT)
+        return alone(None, scale=2)(web) | {"init": init}
 
     notes = start_and_migrate(lambda layout: start(layout, writes=False), layout)
     notes.edit("v2")
-    assert "init-1 has not ended, and may be a worker" in notes.release()
+    assert "init-1 has not ended, so the command continues" in notes.release()
     assert (notes.kenger.request(notes.namespace), notes.inspect(".State.Status", "init")) == ((200, "v2"), "running")
-
-
-def with_worker_that_crashes_in_v1(web):
-    return alone()(web) | {"worker": part(web, command=["sh", "-c", "test $$NAME != v1 && exec sleep 3600"])}
-
-
-def test_a_crashed_worker_that_a_release_has_repaired_goes_back_with_the_next(start):
-    notes = start(with_worker_that_crashes_in_v1)
-    await_exit(notes, "worker")
-    notes.edit("v2")
-    notes.release()
-
-    notes.edit("v3", "crash")
-    with notes.visited():
-        assert "is repeated" not in notes.release(code=76)
-    assert [name_of(notes, service) for service in ["web", "worker"]] == ["v2", "v2"]
-    assert (notes.inspect(".State.Status", "worker"), notes.failures) == ("running", [])
-
-
-def test_stopping_a_crashed_worker_ends_the_wait_for_it(start):
-    notes = start(with_worker_that_crashes_in_v1)
-    await_exit(notes, "worker")
-    notes.edit("v2", "crash")
-    with notes.spawn("end the wait with `docker stop`") as process:
-        notes.compose("stop", "worker")
-        output = process.stdout.read()
-    assert (process.returncode, name_of(notes, "web")) == (76, "v1"), output
-    assert "worker-1 was stopped, and stays so" in output
-    assert "has not ended" not in output
-
-
-def test_a_worker_that_was_stopped_and_has_exited_with_0_starts_as_with_up(start):
-    worker = {"command": SERVE, "stop_signal": "SIGTERM", "restart": "on-failure", "volumes": [CODE]}
-    notes = start(lambda web: alone()(web) | {"worker": part(web, **worker)})
-    notes.await_log("serve v1", "worker")
-    notes.compose("stop", "worker")
-    notes.edit("v2")
-    output = notes.release("--now")
-    assert (name_of(notes, "worker"), notes.inspect(".State.Status", "worker")) == ("v2", "running")
-    assert "a guess: it has exited" in output
-    assert "restart: unless-stopped" in output
 
 
 def test_the_wait_for_a_needed_worker_is_announced(start):

@@ -10,6 +10,7 @@ from launcher import eventually
 from stack import APPS, PREFIX, SERVERS, docker, service
 
 OVERLAP = {"deploy": {"update_config": {"order": "start-first"}}}
+ROLLBACK = {"deploy": {"update_config": {"failure_action": "rollback"}}}
 
 
 class Shop:
@@ -92,7 +93,7 @@ def test_broken_releases_leave_the_old_containers_and_explain_themselves(shop, p
             ("loopback", "refuses connections"),
             ("errors", "was rolled back"),
         ]:
-            shop.edit("bad", fault)
+            shop.edit("bad", fault, **ROLLBACK)
             output = shop.release("--start-timeout=30s", code=76)
             assert reason in output
             assert "starting bad" in output
@@ -101,7 +102,7 @@ def test_broken_releases_leave_the_old_containers_and_explain_themselves(shop, p
         assert "--again" in shop.release(code=73)
 
         for fields, reason in [({"networks": ["default"]}, "shares no network"), ({"command": "/no"}, "did not start")]:
-            shop.edit("v2", **fields)
+            shop.edit("v2", **fields, **ROLLBACK)
             assert reason in shop.release(code=76)
     assert project.ids() == ids
 

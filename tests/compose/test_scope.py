@@ -15,7 +15,7 @@ def test_what_is_not_part_of_a_release_is_named_and_left_alone(start):
         services = with_needed_worker(**OVERLAP)(web) | {
             "db": DATABASE | {"environment": web["environment"]},
             "flower": part(web, ports=["127.0.0.1::5555"]),
-            "import": part(web, profiles=["tools"]),
+            "import": part(web, profiles=["tools"], restart="no"),
             "killed": part(web),
             "stopped": part(web, command=SERVE, stop_signal="SIGTERM", restart="unless-stopped"),
             "unchanged": {"image": SERVERS, "command": "true"},

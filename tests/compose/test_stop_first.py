@@ -32,11 +32,11 @@ def test_a_rollback_works_after_a_build_has_dropped_the_image(start, order):
     assert (notes.lost(), notes.failures) == (set(), [])
 
 
-def test_a_late_version_with_data_is_not_killed(start):
+def test_a_late_version_is_not_killed(start):
     notes = start(alone("/data"))
     notes.edit("v2", LATE="yes")
     [node] = notes.kenger.nodes(notes.namespace).values()
-    advice = f"To go back to {node['metadata']['version']}: kenger-release web --rollback"
+    advice = f"if {node['metadata']['version']} works with that data, go back: kenger-release web --rollback"
     assert advice in notes.release("--start-timeout=2s", code=75)
     started = notes.inspect(".State.StartedAt")
     with notes.spawn("is ready") as process:
@@ -55,9 +55,10 @@ def test_a_late_version_with_data_is_not_killed(start):
     assert notes.lost() == set()
 
 
-@pytest.mark.parametrize(("layout", "code", "left"), [(alone(), 75, "v2"), (alone(None, **NAMED), 76, "v1")])
-def test_a_failed_check_goes_back_only_without_data(start, kenger, layout, code, left):
-    notes = start(layout, writes=False)
+@pytest.mark.parametrize(("action", "code", "left"), [("pause", 75, "v2"), ("rollback", 76, "v1")])
+def test_a_failed_check_goes_back_only_if_the_file_says_so(start, kenger, action, code, left):
+    notes = start(alone(), writes=False)
+    notes.update_config["failure_action"] = action
     kenger.ctl("policy", "set", notes.namespace, "--check=/cart", "--forbid-text=/ v4")
     notes.edit("v2", "/cart")
     assert "GET /cart responds with 500" in notes.release(code=code)
@@ -79,11 +80,12 @@ def test_a_service_behind_a_proxy_is_checked_with_the_host_of_its_visitors(start
     assert "route set" not in notes.release("--rollback")
 
 
-def test_a_late_version_without_data_goes_back(start):
+def test_a_late_version_goes_back_if_the_file_says_so(start):
     notes = start(alone(None, **NAMED), writes=False)
+    notes.declare_rollback()
     notes.edit("v2", START_SECONDS="3600")
     with notes.visited(["GET"]):
-        assert "Data may have changed" not in notes.release("--start-timeout=15s", code=76)
+        assert "because the file says `failure_action: rollback`" in notes.release("--start-timeout=15s", code=76)
     assert (notes.kenger.request(notes.namespace), notes.failures) == ((200, "v1"), [])
 
 
@@ -99,6 +101,7 @@ def test_a_version_that_exits_goes_back_with_all_that_the_old_one_had(start):
         configs={"settings": {"content": "old"}},
     )
     notes.sections["configs"]["settings"]["content"] = "new"
+    notes.declare_rollback()
     notes.edit("v2", "crash")
     with notes.visited():
         output = notes.release(code=76)
@@ -118,7 +121,7 @@ def test_a_missing_network_is_found_before_the_stop(start):
     assert notes.inspect(".State.StartedAt") == started
 
 
-def test_a_version_with_data_may_exit_several_times_before_it_starts(start):
+def test_a_version_may_exit_several_times_before_it_starts(start):
     script = "for run in 1 2 3; do mkdir /data/$$NAME-$$run && exit 1; done; exec node /apps/notes.js"
     notes = start(alone(command=["sh", "-c", script], restart="always"))
     notes.edit("v2")
@@ -130,6 +133,7 @@ def test_each_replica_keeps_its_anonymous_volume(start):
     notes = start(alone("/data", scale=2))
     template = ".Name}}{{range .Mounts}}{{.Name}}{{end"
     before = set(notes.inspect(template).split())
+    notes.declare_rollback()
     for fault, flags, code in [("crash", [], 76), ("", [], 0), ("", ["--rollback"], 0)]:
         notes.edit("v2", fault)
         notes.release(*flags, code=code)
@@ -205,6 +209,7 @@ def test_a_dependant_serves_again_during_a_long_start_or_after_a_kill(start, ken
 
 def test_a_sidecar_follows_into_the_new_network_namespace(start):
     notes = start(lambda web: alone()(web) | {"sidecar": SLEEPER | {"network_mode": "service:web"}})
+    notes.declare_rollback()
     for fault, code in [("", 0), ("crash", 76)]:
         notes.edit("v2", fault)
         notes.release(code=code)
@@ -219,6 +224,7 @@ def test_a_service_in_the_network_of_another_is_released_without_a_node(kenger, 
     with closing(Notes(kenger, tmp_path, layout)) as notes:
         notes.edit("v1")
         notes.compose("up", "-d")
+        notes.declare_rollback()
         for fault, code in [("", 0), ("crash", 76)]:
             notes.edit("v2", fault)
             notes.release(code=code)
@@ -232,6 +238,7 @@ def test_the_release_that_adds_the_labels_can_go_back(kenger, tmp_path):
         notes.compose("up", "-d")
         notes.compose("exec", "-T", "web", "touch", "/data/kept")
         notes.layout = alone("/data")
+        notes.declare_rollback()
         for fault, flags, code, name in [("crash", [], 76, "v1"), ("", [], 0, "v2"), ("", ["--rollback"], 0, "v1")]:
             notes.edit("v2", fault)
             notes.release(*flags, code=code)
@@ -258,6 +265,7 @@ def test_an_open_websocket_is_awaited_only_on_request(start, kenger):
 @pytest.mark.parametrize("sent", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_signals_are_deferred_while_nothing_serves(start, sent):
     notes = start(with_job(alone()))
+    notes.declare_rollback()
     for name, fault, code in [("v2", "", 0), ("bad", "crash", 76)]:
         notes.edit(name, fault)
         with notes.visited(), notes.spawn("stopping") as process:
@@ -273,7 +281,7 @@ def test_signals_are_deferred_while_nothing_serves(start, sent):
 KILLER = """#!/bin/sh
 case "$*" in
   *--dry-run*) exec "$DOCKER" "$@" ;;
-  "compose run --detach"* | *" up "* | stop* | start* | "rm "[!-]* | rename* | system*) ;;
+  *" run --detach"* | *" up "* | stop* | start* | "rm "[!-]* | rename* | system*) ;;
   *) exec "$DOCKER" "$@" ;;
 esac
 "$DOCKER" "$@"
@@ -289,6 +297,7 @@ def test_no_data_is_lost_after_a_kill_at_any_step(start, kenger, tmp_path, recov
     """The release of a broken version has all steps: those of a good one, and the way back."""
     job = {"depends_on": {"job": {"condition": "service_completed_successfully"}}}
     notes = start(lambda web: alone("/data", **NAMED, **job)(web) | {"job": {"image": SERVERS, "command": "true"}})
+    notes.declare_rollback()
     notes.edit("v0")
     notes.release()
     (tmp_path / "docker").write_text(KILLER)

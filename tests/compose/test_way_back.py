@@ -2,17 +2,17 @@
 
 import json
 import os
+import re
 import signal
 
 import pytest
 from launcher import eventually
-from notes import CODE, NAMED, SERVE, SLEEPER, alone, behind_nginx, with_database, with_job
+from notes import CODE, NAMED, SERVE, SLEEPER, WORKER, alone, behind_nginx, with_database, with_job
 from stack import SERVERS, docker
 
 pytestmark = pytest.mark.usefixtures("containerd_store")
 
 OVERLAP = {"deploy": {"update_config": {"order": "start-first"}}}
-PAUSE = {"deploy": {"update_config": {"failure_action": "pause"}}}
 UNUSUAL = {
     "entrypoint": [""],
     "user": "0:0",
@@ -74,7 +74,7 @@ def test_restored_containers_have_the_configuration_of_the_originals(start, tmp_
     docker("build", f"--tag={image}", "-", input=f'FROM {SERVERS}\nENTRYPOINT ["false"]')
 
     def layout(web):
-        other = SLEEPER | {"environment": web["environment"], "image": image, "entrypoint": [""]}
+        other = WORKER | {"environment": web["environment"], "image": image, "entrypoint": [""]}
         return {
             "web": web | UNUSUAL | {"image": image},
             "sidecar": other | {"network_mode": "service:web", "pid": "service:web"},
@@ -97,6 +97,7 @@ def test_restored_containers_have_the_configuration_of_the_originals(start, tmp_
 
 def test_a_server_returns_without_the_pid_file_of_its_saved_container(start):
     notes = start(alone(build=".", command=["sh", "-ec", f"set -C; echo $$$$ > /server.pid; exec {SERVE}"]))
+    notes.declare_rollback()
     notes.edit("bad", "crash")
     with notes.visited():
         assert "saving the files" in notes.release(code=76)
@@ -108,6 +109,7 @@ def test_a_saved_container_that_has_noted_its_installation_keeps_it(start):
     install = "{ cp /apps/notes.js /installed.js; echo installed | tee -a /etc/issue /install.lock; }"
     script = f"grep -q installed /etc/issue || {install}; set -C; echo $$$$ > /server.pid; exec node /installed.js"
     notes = start(alone(build=".", command=["sh", "-ec", script]))
+    notes.declare_rollback()
     notes.edit("bad", "crash")
     assert "saving the files" in notes.release(code=76)
     assert notes.kenger.request(notes.namespace) == (200, "v1")
@@ -127,6 +129,7 @@ def test_an_anonymous_volume_that_the_file_has_adopted_returns(start, mount, fie
     name = notes.inspect("range .Mounts}}{{.Name}}{{end")
     notes.sections["volumes"]["rescued"] = {"name": name, "external": True}
     notes.layout = alone(mount, **fields)
+    notes.declare_rollback()
 
     # The first failure restores a container whose volume was anonymous.
     for version, fault, code in [("bad", "crash", 76), ("v2", "", 0), ("bad", "crash", 76), ("v3", "", 0)]:
@@ -143,6 +146,7 @@ def test_no_image_keeps_a_secret_that_a_rollback_cannot_use(start):
 
     notes = start(alone(configs=["key"]), configs={"key": {"content": "old"}})
     notes.sections["configs"]["key"]["content"] = "new"
+    notes.declare_rollback()
     notes.edit("bad", "crash")
     notes.release(code=76)
     assert notes.compose("exec", "-T", "web", "cat", "/key") == "old"
@@ -178,7 +182,7 @@ def test_a_version_that_a_rollback_has_undone_needs_again(start):
 def test_a_rollback_warns_of_an_edit_that_remains_in_a_worker(start):
     def layout(web):
         name = web["environment"].pop("WORKER", web["environment"]["NAME"])
-        return alone()(web) | {"worker": SLEEPER | {"environment": {"NAME": name}}}
+        return alone()(web) | {"worker": WORKER | {"environment": {"NAME": name}}}
 
     notes = start(layout)
     notes.edit("v2")
@@ -192,6 +196,7 @@ def test_a_rollback_warns_of_an_edit_that_remains_in_a_worker(start):
 def test_a_version_that_has_failed_to_start_needs_no_again(start):
     notes = start(alone(command=["sh", "-ec", f"test ! -e /data/$$NAME; exec {SERVE}"]))
     notes.compose("exec", "-T", "web", "touch", "/data/v2")
+    notes.declare_rollback()
     notes.edit("v2")
     notes.release(code=76)
     notes.compose("exec", "-T", "web", "rm", "/data/v2")
@@ -253,7 +258,7 @@ def test_a_late_version_serves_without_a_second_command(start):
     notes.edit("v2")
     notes.release()
     notes.edit("v3", LATE="yes")
-    assert "It keeps running" in notes.release("--start-timeout=2s", code=75)
+    assert "keeps running, because it may be migrating" in notes.release("--start-timeout=2s", code=75)
     assert notes.hold_timeout() is None
 
     notes.let_listen()
@@ -263,21 +268,10 @@ def test_a_late_version_serves_without_a_second_command(start):
     assert notes.compose("exec", "-T", "worker", "printenv", "NAME") == "v3"
 
 
-@pytest.mark.parametrize("fault", ["crash", "migration"])
-def test_the_old_version_does_not_return_if_the_file_says_pause(start, fault):
-    notes = start(with_job(with_database(**PAUSE)))
-    notes.edit("v2", fault)
-    assert "failure_action: pause" in notes.release(code=75)
-    assert notes.compose("ps", "--quiet", "web") == ""
-
-    notes.release("--rollback")
-    assert notes.kenger.request(notes.namespace) == (200, "v1")
-    assert notes.compose("exec", "-T", "worker", "printenv", "NAME") == "v1"
-
-
 def test_the_way_forward_is_named_if_the_old_version_does_not_start_either(start):
     script = f"test $$NAME != v1 -o ! -e /data/migrated; test $$NAME = v1 || touch /data/migrated; exec {SERVE}"
     notes = start(alone(command=["sh", "-ec", script]))
+    notes.declare_rollback()
     notes.edit("v2", "crash")
     assert "Go forward" in notes.release(code=75)
     notes.edit("v3")
@@ -325,7 +319,7 @@ def with_worker(base, v2, **fields):
 
     def layout(web):
         command = ["sh", "-c", f"if [ $$NAME = v2 ]; then {v2}; fi; exec sleep 3600"]
-        return base(web) | {"worker": SLEEPER | {"command": command, "environment": web["environment"]} | fields}
+        return base(web) | {"worker": WORKER | {"command": command, "environment": web["environment"]} | fields}
 
     return layout
 
@@ -333,7 +327,7 @@ def with_worker(base, v2, **fields):
 @pytest.mark.parametrize(
     ("layout", "finding"),
     [
-        (with_worker(alone(), "exit 1"), "exited with code 1"),
+        (with_worker(alone(), "exit 1"), "keeps crashing|exited with code 1"),
         (with_worker(alone(), "sleep 7; exit 1", restart="always"), "keeps crashing"),
         (with_worker(with_database(scale=2), "sleep 7; exit 1", restart="always"), "keeps crashing"),
     ],
@@ -342,7 +336,7 @@ def with_worker(base, v2, **fields):
 def test_a_worker_that_crashes_is_no_success(start, layout, finding):
     notes = start(layout)
     notes.edit("v2")
-    assert f"worker-1 {finding}" in notes.release(code=75)
+    assert re.search(f"worker-1 ({finding})", notes.release(code=75))
     notes.release("--rollback")
     assert notes.kenger.request(notes.namespace) == (200, "v1")
     assert notes.compose("exec", "-T", "worker", "printenv", "NAME") == "v1"
@@ -382,7 +376,7 @@ def test_a_worker_that_awaits_the_health_of_a_late_version_does_not_delay_the_ti
     needs = {"web": {"condition": "service_healthy"}}
     notes = start(with_worker(alone(healthcheck=health), "true", depends_on=needs))
     notes.edit("v2", LATE="yes")
-    assert "and to update worker" in notes.release("--start-timeout=2s", code=75)
+    assert "worker starts only once this command has seen web ready" in notes.release("--start-timeout=2s", code=75)
 
     notes.let_listen()
     notes.release()

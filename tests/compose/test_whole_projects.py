@@ -52,7 +52,7 @@ def django(*, job=False, worker=False, **fields):
             variables["QUEUE"] = "yes"
             common["depends_on"]["queue"] = HEALTHY
             services["queue"] = DATABASE
-            services["worker"] = common | {"command": CELERY, "stop_grace_period": "1m"}
+            services["worker"] = common | {"command": CELERY, "stop_grace_period": "1m", "restart": "unless-stopped"}
         return services
 
     return layout
@@ -143,6 +143,7 @@ def test_a_rollback_onto_a_new_column_stands_and_reports_the_errors(start, order
         assert (version_of(notes, "web"), 500 in notes.failures) == ("v1", is_reported)
         assert ["got a 5xx" in output, "NOT NULL" in output] == [is_reported] * 2
 
+    notes.declare_rollback()
     notes.edit("bad", "crash", SCHEMA="0002")
     with notes.visited():
         assert "NOT NULL" in notes.release(code=76)
@@ -155,6 +156,7 @@ def test_a_worker_gets_no_task_of_a_later_version_and_goes_back_too(compare):
 
     _, notes = compare(django(worker=True), release)
     servers = notes.ids("db", "queue")
+    notes.declare_rollback()
     with notes.visited():
         notes.edit("bad", "crash")
         notes.release(code=76)
@@ -227,10 +229,11 @@ def test_a_failed_check_does_not_put_the_old_version_on_the_new_schema(compare, 
     assert notes.failures == []
 
 
-@pytest.mark.parametrize(("layout", "code", "left"), [(alone(), 75, "v2"), (alone(None, **NAMED), 76, "v1")])
-def test_a_version_that_fails_its_visitors_is_no_success(kenger, tmp_path, layout, code, left):
+@pytest.mark.parametrize(("action", "code", "left"), [("pause", 75, "v2"), ("rollback", 76, "v1")])
+def test_a_version_that_fails_its_visitors_is_no_success(kenger, tmp_path, action, code, left):
     """`up -d` has no verdict to compare with."""
-    with closing(Notes(kenger, tmp_path, layout)) as notes:
+    with closing(Notes(kenger, tmp_path, alone())) as notes:
+        notes.update_config["failure_action"] = action
         notes.edit("v1")
         notes.compose("up", "-d")
         notes.expect("v1")

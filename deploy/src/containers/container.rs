@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::de::IgnoredAny;
@@ -100,6 +101,12 @@ impl Container {
         matches!(self.state.status.as_str(), "created" | "exited" | "paused")
     }
 
+    /// Returns true if the engine would start it after a reboot, although it was stopped before.
+    pub(super) fn returns_after_reboot(&self) -> bool {
+        let policy = &self.host_config.restart_policy.name;
+        policy == "always" || (policy == "on-failure" && self.is_active())
+    }
+
     /// Returns one of the labels that Compose sets, such as `service`.
     pub(super) fn compose_label(&self, name: &str) -> Option<&str> {
         self.config.labels.get(&format!("com.docker.compose.{name}")).map(String::as_str)
@@ -162,13 +169,22 @@ pub(super) struct HostConfig {
     pub(super) restart_policy: RestartPolicy,
 }
 
-#[derive(Clone, Default, Deserialize)]
+#[derive(Clone, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct RestartPolicy {
     name: String,
+    maximum_retry_count: u64,
 }
 
 impl RestartPolicy {
+    /// Returns the flag of `docker update` that sets it.
+    pub(super) fn flag(&self) -> String {
+        match self.maximum_retry_count {
+            0 => format!("--restart={}", self.name),
+            count => format!("--restart={}:{count}", self.name),
+        }
+    }
+
     /// Returns true if the engine restarts the container after any exit.
     pub(super) fn is_permanent(&self) -> bool {
         matches!(self.name.as_str(), "always" | "unless-stopped")
@@ -295,7 +311,12 @@ pub(super) struct Mount {
 }
 
 impl Mount {
-    fn is_persistent(&self) -> bool {
+    /// Takes the name of a volume, or a path on the host.
+    pub(super) fn has_source(&self, source: &str) -> bool {
+        self.name == source || Path::new(&self.source) == Path::new(source)
+    }
+
+    pub(super) fn is_persistent(&self) -> bool {
         self.kind != "tmpfs"
     }
 

@@ -43,7 +43,7 @@ pub(super) fn of(
     format!("{}-{digest:.8}", tag(&config.image)).parse()
 }
 
-fn tag(image: &str) -> &str {
+pub(super) fn tag(image: &str) -> &str {
     let name = image.split('@').next().and_then(|name| name.rsplit('/').next()).unwrap_or_default();
     name.split_once(':').filter(|(repository, _)| *repository != "sha256").map_or("latest", |(_, tag)| tag)
 }

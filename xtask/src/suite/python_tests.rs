@@ -21,6 +21,8 @@ const STEPS: &[(&str, &str)] = &[
     ("tests/compose/test_layouts.py", "plans and verdicts"),
     ("tests/compose/test_never_worse.py", "stateful containers"),
     ("tests/compose/test_one_shots.py", "scope of releases"),
+    ("tests/compose/test_pause.py", "plans and verdicts"),
+    ("tests/compose/test_roles.py", "scope of releases"),
     ("tests/compose/test_plans.py", "plans and verdicts"),
     ("tests/compose/test_verdicts.py", "plans and verdicts"),
     ("tests/compose/test_scope.py", "scope of releases"),

@@ -45,9 +45,9 @@ use session::Session;
 const UNDRAIN_TIME: Duration = Duration::from_secs(1);
 
 const EXIT_CODES: &str = "\
-Exit codes: 0 the version serves, or its rollout waits for other machines · 76 it did not start,
-or was rolled back · 75 undecided: interrupted, blocked, or failing where data may have changed ·
-64 invalid command line or service · 73 not possible now
+Exit codes: 0 the version serves, or its rollout waits for other machines · 76 it has failed and
+was withdrawn · 75 you must decide: it has failed after it or its job has run, or was interrupted
+or blocked · 64 invalid command line or file · 73 not possible now
 ";
 
 #[derive(Args)]
@@ -67,7 +67,7 @@ pub fn run(command: &ReleaseCommand) -> ExitCode {
 
 async fn run_until_interrupted(command: &ReleaseCommand) -> Result<()> {
     let mut stop = StopSignals::listen()?;
-    let host = Host::connect(command.script_version);
+    let host = Host::connect(command.script_version)?;
     let signalled = async {
         stop.next().await;
         if host.is_deferring() {
@@ -101,38 +101,35 @@ async fn run_session<'a>(
     holds: &mut Option<Holds<'a>>,
 ) -> Result<()> {
     let ReleaseCommand { request, context, .. } = command;
-    let mut session = Session::open(host, request, context).await?;
+    let session = Session::open(host, request, context).await?;
     let holds = holds.insert(Holds::lock(context, session.registry.namespace.clone()).await?);
-    let mut records = Records::open(context, &session.service)?;
+    let mut records = Records::open(context, &session.service.project.name, &request.service)?;
     if request.dry_run {
-        return dry_run(&mut session, &records).await;
+        return dry_run(&session, &records).await;
     }
 
     if !request.rollback {
         records.failed.set(true)?;
     }
-    let result = release(&mut session, holds, &mut records).await;
+    let result = release(&session, holds, &mut records).await;
     act::tidy_up(&session.service, &mut records).await;
-    if !request.rollback
-        && matches!(result, Err(CommandError::RolloutFailed(_)))
-        && !session.service.is_edited(&[&request.service]).await
-    {
+    if !request.rollback && matches!(result, Err(CommandError::RolloutFailed(_))) {
         warn(&format!(
-            "the Compose file still names this version; {}, or `docker compose up` starts it without a rollout",
+            "while the Compose file still names this version, `docker compose up` starts it without a rollout; {}",
             session.service.undo_advice()
         ));
     }
     result
 }
 
-async fn dry_run(session: &mut Session<'_>, records: &Records) -> Result<()> {
+async fn dry_run(session: &Session<'_>, records: &Records) -> Result<()> {
     let seen = look::look(session, records, None).await?;
     print(&decide(session.request, &seen.snapshot)?);
     say("This was a dry run, so nothing was changed");
     Ok(())
 }
 
-async fn release(session: &mut Session<'_>, holds: &Holds<'_>, records: &mut Records) -> Result<()> {
+async fn release(session: &Session<'_>, holds: &Holds<'_>, records: &mut Records) -> Result<()> {
     let mut seen = look::look(session, records, None).await?;
     let mut decision = decide(session.request, &seen.snapshot)?;
     if let Some(preparation) = decision.preparation() {

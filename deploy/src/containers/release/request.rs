@@ -49,20 +49,20 @@ fn seconds(text: &str) -> Result<Duration, String> {
 pub(super) struct ComposeFlags {
     /// A Compose file; can be repeated
     #[arg(short, long, value_name = "FILE")]
-    file: Vec<String>,
+    pub(super) file: Vec<String>,
     /// The project's name
     #[arg(short, long, value_name = "NAME")]
     project_name: Option<String>,
     /// The project's directory
     #[arg(long, value_name = "DIR")]
-    project_directory: Option<String>,
+    pub(super) project_directory: Option<String>,
     /// A file to read instead of .env; can be repeated
     #[arg(long, value_name = "FILE")]
-    env_file: Vec<String>,
+    pub(super) env_file: Vec<String>,
 }
 
 impl ComposeFlags {
-    /// Returns the arguments of `docker` for a command of Compose.
+    /// Returns the arguments of `docker` for a command of Compose that reads the user's files.
     pub(super) fn command<'a>(&'a self, arguments: &[&'a str]) -> Vec<&'a str> {
         [&["compose"], self.words().as_slice(), arguments].concat()
     }

@@ -7,6 +7,7 @@ use kenger_types::{NamespaceName, Node};
 
 use super::docker::host::Host;
 use super::docker::service::Service;
+use super::records::Records;
 use super::request::Request;
 use crate::containers::container::Container;
 use crate::containers::context::Context;
@@ -26,7 +27,8 @@ pub(super) struct Session<'a> {
 
 impl<'a> Session<'a> {
     pub(super) async fn open(host: &'a Host, request: &'a Request, context: &Context) -> Result<Self> {
-        let service = Service::read(host, &request.compose, &request.service).await?;
+        let unfinished = |project: &str| Ok(Records::open(context, project, &request.service)?.companions());
+        let service = Service::read(host, &request.compose, &request.service, unfinished).await?;
         let registry = Registry::with_client(context.client()?, service.labels()?.namespace);
         let registry = if request.rollback { registry.for_rollback()? } else { registry };
         Ok(Self { request, service, registry })

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use super::project::definition::Order;
 use super::project::graph::Project;
-use super::records::LastOneShots;
 use crate::containers::container::Container;
 
 /// The result of one look: the snapshot, and the engine's own descriptions, with which a plan is carried out.
@@ -102,10 +101,6 @@ pub(super) struct Instance {
     pub(super) restarts: u64,
     /// It was created with `restart: always` or `unless-stopped`.
     pub(super) restarts_always: bool,
-    /// It is a recorded one-shot, and was started again after that release had succeeded.
-    pub(super) is_rerun: bool,
-    /// The length of its current run.
-    pub(super) run_minutes: u64,
     pub(super) created_ms: u64,
     pub(super) stop_seconds: u64,
     /// Compose's `config-hash`.
@@ -265,12 +260,9 @@ pub(super) struct History {
     pub(super) unfinished: Option<Replaced>,
     /// The id of the image that the unfinished release starts.
     pub(super) unfinished_image: String,
-    /// The jobs that it has guessed.
-    pub(super) unfinished_jobs: Vec<String>,
     pub(super) failed: bool,
     pub(super) undone: Vec<ServiceVersion>,
     pub(super) advised: Option<Order>,
-    pub(super) last_one_shots: Option<LastOneShots>,
 }
 
 /// The containers that a release has replaced, or has begun to.

@@ -1,12 +1,10 @@
 //! The state of a release or rollback that is being carried out.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::edits::Edits;
-use super::judging::crash_loop::Patience;
 use super::judging::crashes::Watch;
-use super::judging::reaction::Progress;
-use super::judging::readiness::{self, Restarts, Startup};
+use super::judging::readiness::{self, Startup};
 use super::judging::visitors::Visitors;
 use super::traffic::drain::stop_timeout;
 use super::traffic::holds::Holds;
@@ -14,12 +12,23 @@ use super::traffic::pause::Pause;
 use crate::containers::container::Container;
 use crate::containers::release::docker::service::Service;
 use crate::containers::release::plan::step::ONE_SHOTS_WAIT_MAX;
-use crate::containers::release::plan::{Caution, Goal, Origin, Plan};
+use crate::containers::release::plan::{Goal, Origin, Plan, Reaction};
 use crate::containers::release::records::previous::Previous;
 use crate::containers::release::records::{Records, Unfinished};
 use crate::containers::release::session::Session;
 use crate::containers::release::snapshot::Observation;
 use crate::{CommandError, Result};
+
+/// How far the new version has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Progress {
+    /// It has not become ready.
+    Starting,
+    /// It has been ready.
+    Ready,
+    /// It has exited for good.
+    Ended,
+}
 
 pub(super) struct Attempt<'a> {
     pub(super) plan: &'a Plan,
@@ -39,7 +48,12 @@ pub(super) struct Attempt<'a> {
     pub(super) way_back: Option<Unfinished>,
 
     pub(super) progress: Progress,
-    pub(super) edits: Edits,
+    /// An earlier command has run a job or a version on the data of the way back.
+    pub(super) has_run_before: bool,
+    /// No container shows that.
+    pub(super) has_run_hooks: bool,
+    /// The temporary names of planned images whose tags have moved.
+    pub(super) aliases: BTreeSet<String>,
     /// A dependency runs the new version, but has not become healthy. It may be migrating.
     pub(super) has_late_dependency: bool,
     /// The containers of an interrupted command's jobs, which this one has seen to their end.
@@ -79,11 +93,9 @@ impl<'a> Attempt<'a> {
         let model = target.as_ref().map(Previous::model).transpose()?.or_else(|| seen.sample.clone());
         let model = model.ok_or_else(|| CommandError::Other("the plan is not final".to_owned()))?;
 
-        let mut started_one_shots =
-            [plan.companions.one_shots.as_slice(), &plan.bookkeeping.guessed_jobs].concat();
-        started_one_shots.retain(|name| target.is_none() && !plan.steps.would_start(name));
+        let mut started_one_shots = plan.one_shots();
+        started_one_shots.retain(|name| !plan.steps.would_start(name));
         Ok(Self {
-            edits: if target.is_none() { Edits::new(plan) } else { Edits::default() },
             plan,
             seen,
             session,
@@ -94,7 +106,10 @@ impl<'a> Attempt<'a> {
             new: seen.named(&plan.change.new),
             old: seen.named(&plan.change.old),
             way_back,
-            progress: if plan.change.needs_start { Progress::Untouched } else { Progress::Starting },
+            progress: Progress::Starting,
+            has_run_before: !plan.change.needs_start,
+            has_run_hooks: false,
+            aliases: BTreeSet::new(),
             has_late_dependency: false,
             earlier_jobs: Vec::new(),
             started_one_shots,
@@ -130,21 +145,22 @@ impl<'a> Attempt<'a> {
         readiness::gap(self.session, &self.old, &self.model, has_jobs) + stops
     }
 
-    /// Without a version to go back to, a crash loop may as well keep trying. It also must while a one-shot that has
-    /// outlasted its time may be migrating.
-    pub(super) fn patience(&self) -> Patience {
-        match self.plan.caution {
-            Caution::Data if self.way_back.is_some() && !self.time_for_one_shots.is_zero() => {
-                Patience::Limited
-            }
-            _ => Patience::Unlimited,
+    /// Stops containers of the old version. If a failure would pause, a reboot must not start them either.
+    pub(super) async fn stop_old(&self, containers: &[Container]) -> Result<()> {
+        match self.plan.reaction {
+            Reaction::Pause => self.service().stop_for_good(containers).await,
+            Reaction::DeclaredReturn | Reaction::Return => self.service().apply("stop", containers).await,
         }
+    }
+
+    pub(super) async fn stop_old_companions(&self, names: &[String]) -> Result<()> {
+        let mut active = self.service().containers_of_all(names).await?;
+        active.retain(Container::is_active);
+        self.stop_old(&active).await
     }
 
     pub(super) fn startup(&self) -> Startup<'_> {
         Startup {
-            restarts: Restarts::at_start(self.plan.change.order, self.plan.caution),
-            patience: self.patience(),
             keeps_drained: self.is_shielded,
             back_ends: &self.plan.companions.dependencies,
             ..Startup::of(self.session, &self.new)
@@ -156,8 +172,7 @@ impl<'a> Attempt<'a> {
         let record = |name: &String| self.way_back.as_ref()?.previous.companions.get(name)?.as_ref();
         let was_working =
             |record: &Previous| !record.was_crashing && record.model().is_ok_and(|model| model.is_active());
-        let changed = names.iter().filter(|name| !self.edits.still_old.contains(name));
-        changed.filter(|name| record(name).is_some_and(was_working)).cloned().collect()
+        names.iter().filter(|name| record(name).is_some_and(was_working)).cloned().collect()
     }
 
     pub(super) async fn watch_companions(&self, names: &[String]) -> Result<Watch> {

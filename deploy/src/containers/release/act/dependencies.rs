@@ -8,10 +8,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::attempt::Attempt;
-use super::judging::crash_loop::{CrashLoop, Outcome};
+use super::creation;
 use super::judging::failure::{Failure, exit_of};
 use super::judging::readiness::recovery_timeout;
-use super::{creation, edits};
 use crate::Result;
 use crate::containers::container::{Container, HealthStatus};
 use crate::containers::release::docker::host::POLL_INTERVAL;
@@ -60,28 +59,30 @@ async fn read_patiently(service: &Service<'_>, name: &str) -> Result<Vec<Contain
     }
 }
 
-pub(super) async fn start(attempt: &mut Attempt<'_>, need: &Need) -> Result<Option<Failure>> {
+async fn create_and_start(attempt: &mut Attempt<'_>, need: &Need) -> Result<()> {
     let service = attempt.service();
     let name = &need.name;
+    if need.action == Action::Replace {
+        return creation::update(attempt, slice::from_ref(name)).await;
+    }
+
+    creation::create_dependency(attempt, need).await?;
     // Compose has replaced those that differ from the file.
     let earlier = service.refresh(&attempt.earlier_jobs).await?;
     if earlier.iter().any(|job| job.service() == name && job.state.exit_code == 0) {
-        return Ok(None);
+        return Ok(());
     }
 
     if need.action == Action::Launch {
         attempt.started_one_shots.push(name.clone());
     }
-    if need.action == Action::Replace && attempt.edits.is_pending(name) {
-        edits::reject(attempt).await?;
-    }
-    let started = if need.action == Action::Replace {
-        creation::update(attempt, slice::from_ref(name)).await
-    } else {
-        say(&format!("running {name}"));
-        creation::start_dependency(attempt, name).await
-    };
-    attempt.edits.may_have_migrated |= need.action != Action::Start;
+    say(&format!("running {name}"));
+    service.up(name, &["--detach", "--no-recreate"]).await
+}
+
+pub(super) async fn start(attempt: &mut Attempt<'_>, need: &Need) -> Result<Option<Failure>> {
+    let name = &need.name;
+    let started = create_and_start(attempt, need).await;
     let failure =
         started.err().map(|error| Failure::new(format!("{name} did not start: {}", error.describe().0)));
     Ok(unless_optional(need, failure))
@@ -121,7 +122,6 @@ async fn await_health(attempt: &Attempt<'_>, Need { name, action, .. }: &Need) -
     let service = attempt.service();
     let is_companion = *action == Action::Replace;
     let deadline = Instant::now() + recovery_timeout(attempt.session);
-    let mut crash_loop = CrashLoop::new(attempt.patience());
     loop {
         let containers = service.containers_of(name).await?;
         let is_down =
@@ -133,15 +133,7 @@ async fn await_health(attempt: &Attempt<'_>, Need { name, action, .. }: &Need) -
             return Ok(None);
         }
 
-        crash_loop.observe(&containers);
-        let mut is_patient = is_companion;
-        if is_companion && Instant::now() >= deadline {
-            match crash_loop.try_to_end(service, &containers).await? {
-                Outcome::Ended(failure) => return Ok(Some(*failure)),
-                Outcome::Undecided => {}
-                Outcome::LeftRunning => is_patient = false,
-            }
-        }
+        let is_patient = is_companion && Instant::now() < deadline;
         if let Some(failed) =
             containers.iter().find(|server| is_down(server) && !(is_patient && server.is_running()))
         {

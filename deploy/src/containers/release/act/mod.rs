@@ -5,12 +5,13 @@
 //! | modules | purpose |
 //! |---|---|
 //! | [`phases`] | hands the steps to the [`driver`](crate::driver), which steers the rollout between them |
-//! | [`steps`], [`way_back`] | performs each step, and repeats one that came too early · undoes a failed attempt |
-//! | [`dependencies`], [`one_shots`], [`canary`], [`probation`], [`neighbors`], [`report`], [`recording`] | the longer steps |
-//! | [`creation`] | creates and starts containers from the file |
-//! | [`attempt`], [`edits`] | how far the plan has come · whether the file still says the same |
+//! | [`steps`], [`pause`], [`way_back`] | performs each step, and repeats one that came too early · keeps a failed attempt · undoes it |
+//! | [`dependencies`], [`one_shots`], [`canary`], [`probation`], [`neighbors`], [`mounts`], [`report`], [`recording`] | the longer steps |
+//! | [`creation`] | creates and starts containers from the model |
+//! | [`images`] | keeps them to the planned images |
+//! | [`attempt`] | how far the plan has come |
 //! | [`companions`], [`hooks`] | the commands for other services |
-//! | [`judging`] | has the new version failed, and what becomes of it then? |
+//! | [`judging`] | has the new version failed? |
 //! | [`traffic`] | how do requests wait, and leave a container? |
 
 mod attempt;
@@ -18,11 +19,13 @@ mod canary;
 mod companions;
 mod creation;
 mod dependencies;
-mod edits;
 mod hooks;
+mod images;
 mod judging;
+mod mounts;
 mod neighbors;
 mod one_shots;
+mod pause;
 mod phases;
 mod probation;
 mod recording;
@@ -31,14 +34,14 @@ mod steps;
 mod traffic;
 mod way_back;
 
-use self::attempt::Attempt;
-use self::judging::reaction::Progress;
+use self::attempt::{Attempt, Progress};
 pub(super) use self::phases::interrupted;
 pub(super) use self::traffic::holds::Holds;
 use super::docker::sample;
 use super::docker::service::{Service, is_leftover};
 use super::plan::{Goal, Plan, Preparation};
-use super::records::{Records, images};
+use super::records::Records;
+use super::records::images::{CURRENT, tag};
 use super::session::Session;
 use super::snapshot::Observation;
 use crate::containers::container::Container;
@@ -55,10 +58,10 @@ pub(super) async fn prepare(
     service.apply("rm", &seen.named(&preparation.leftovers)).await?;
     if let Some(image) = &preparation.endangered_image {
         // If a build has dropped it already, the way back makes a new image.
-        let _ = images::tag(service, image, images::CURRENT).await;
+        let _ = tag(service, image, CURRENT).await;
         for name in &preparation.fetches {
             if let Some(running) = seen.of_service(name).into_iter().find(Container::is_active) {
-                let _ = images::tag(&service.other(name), &running.image, images::CURRENT).await;
+                let _ = tag(&service.other(name), &running.image, CURRENT).await;
             }
         }
     }
@@ -75,7 +78,10 @@ pub(super) async fn prepare(
     }
 
     for name in &preparation.fetches {
-        fetch(service, name).await?;
+        match fetch(service, name).await {
+            Err(error) if !preparation.optional.contains(name) => return Err(error),
+            _ => {}
+        }
     }
     Ok(taken)
 }
@@ -131,6 +137,9 @@ pub(super) async fn carry_out(
 
 async fn deploy(mut attempt: Attempt<'_>) -> Result<()> {
     let Attempt { plan, session, .. } = attempt;
+    if !attempt.is_rollback() && !plan.change.is_idle() {
+        images::keep_planned(&attempt).await;
+    }
     if let Some(failure) = steps::run(&mut attempt, &plan.steps.setup).await? {
         failure.show_log(&session.service).await;
         return Err(CommandError::RolloutFailed(format!(
@@ -148,6 +157,7 @@ async fn deploy(mut attempt: Attempt<'_>) -> Result<()> {
     };
     let result = phases.await;
     deployment.backend.end_pause().await;
+    images::remove_aliases(&deployment.backend).await;
     result
 }
 

@@ -2,18 +2,15 @@
 
 use tokio::time::{Instant, sleep};
 
-use super::attempt::Attempt;
+use super::attempt::{Attempt, Progress};
 use super::creation;
 use super::judging::crashes;
-use super::judging::reaction::Progress;
 use super::traffic::drain;
 use crate::Result;
 use crate::containers::container::Container;
 use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::docker::service::names;
-use crate::containers::release::plan::role::{Guess, Reason};
 use crate::containers::release::plan::step::JOB_RESTARTS_MAX;
-use crate::containers::release::snapshot::is_exit_by_stop;
 use crate::process::terminal::{remark, say, warn};
 
 pub(super) async fn start(attempt: &mut Attempt<'_>, services: &[String]) -> Result<()> {
@@ -21,7 +18,6 @@ pub(super) async fn start(attempt: &mut Attempt<'_>, services: &[String]) -> Res
     if let Err(error) = creation::update(attempt, services).await {
         warn(&format!("{} did not start: {}", services.join(", "), error.describe().0));
     }
-    attempt.edits.may_have_migrated |= services.iter().any(|name| !attempt.edits.still_old.contains(name));
     if attempt.progress == Progress::Ready {
         attempt.late_one_shots = find_late(attempt, &[]).await?;
     }
@@ -52,12 +48,22 @@ pub(super) async fn await_before_canary(attempt: &mut Attempt<'_>, services: &[S
     await_end(attempt, &running).await
 }
 
+pub(super) async fn await_before_return(attempt: &mut Attempt<'_>) -> Result<()> {
+    let mut running = started(attempt).await?;
+    running.retain(may_be_migrating);
+    if !running.is_empty() && !attempt.time_for_one_shots.is_zero() {
+        say(&format!("waiting for {} before going back; to end it, use `docker stop`", names(&running)));
+        await_end(attempt, &running).await?;
+    }
+    Ok(())
+}
+
 /// Returns early once the command's time for one-shots is used up.
 pub(super) async fn await_end(attempt: &mut Attempt<'_>, one_shots: &[Container]) -> Result<()> {
     let deadline = Instant::now() + attempt.time_for_one_shots;
     while let Some(running) = attempt.service().refresh(one_shots).await?.into_iter().find(may_be_migrating) {
         if Instant::now() >= deadline {
-            warn(&format!("{} has not ended, and may be a worker, so the release continues", running.name()));
+            warn(&format!("{} has not ended, so the command continues without it", running.name()));
             break;
         }
         if attempt.is_shielded {
@@ -76,21 +82,8 @@ pub(super) async fn await_end(attempt: &mut Attempt<'_>, one_shots: &[Container]
 
 /// Names those that may be why the new version has failed.
 pub(super) async fn name_suspects(attempt: &Attempt<'_>) -> Result<()> {
-    for (name, _) in
-        attempt.plan.parts.iter().filter(|(_, part)| part.reason == Reason::Guess(Guess::HasNoContainer))
-    {
-        warn(&format!(
-            "{name} has no container, and has not run. If it is a migration, that may be the cause"
-        ));
-    }
     for container in started(attempt).await? {
-        if !container.is_active() && is_exit_by_stop(container.state.exit_code, container.state.oom_killed) {
-            warn(&format!(
-                "{} was stopped, and stays so. If it is a worker, run `{}` once the file names a good version",
-                container.name(),
-                attempt.service().flags.compose_line(&["up", "-d", "--no-deps", container.service()])
-            ));
-        } else if let Some(problem) = problem(&container) {
+        if let Some(problem) = problem(&container) {
             remark(&attempt.service().last_log_lines(&container).await);
             warn(&format!("{problem}, which may be the cause. The next release runs it again"));
         } else if container.is_active() {
@@ -99,7 +92,7 @@ pub(super) async fn name_suspects(attempt: &Attempt<'_>) -> Result<()> {
                  version needs it, depend on it with `condition: service_completed_successfully`. If it is a worker, give it \
                  `{}`, so that it goes back too",
                 container.name(),
-                attempt.service().project.definition(container.service()).worker_declaration()
+                attempt.service().project.definition(container.service()).restart_declarations()[0]
             ));
         }
     }

@@ -6,17 +6,13 @@ use std::time::Duration;
 use kenger_types::{Host, Node};
 use tokio_util::sync::CancellationToken;
 
-use super::attempt::Attempt;
+use super::attempt::{Attempt, Progress};
 use super::judging::failure::Failure;
-use super::judging::reaction::{Progress, Reaction, react};
 use super::judging::readiness::{Restarts, Startup};
-use super::{dependencies, edits, neighbors, one_shots, recording, report, steps, way_back};
-use crate::containers::container::Container;
+use super::{neighbors, one_shots, pause, recording, report, steps, way_back};
 use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::docker::service::names;
-use crate::containers::release::plan::step::Step;
-use crate::containers::release::plan::{Caution, Change, DATA_WARNING};
-use crate::containers::release::project::definition::Order;
+use crate::containers::release::plan::Change;
 use crate::containers::release::session::is_node_of;
 use crate::containers::{labels, metadata};
 use crate::driver::{Backend, Candidate, Pause, Tool};
@@ -45,7 +41,7 @@ impl Backend for Attempt<'_> {
             // Labels say that. A suggested route could bypass the password of a proxy, or of a route that the agent withholds.
             expects_route: false,
             rollback_command: self.rollback_command(),
-            way_forward: (self.plan.caution != Caution::None).then(|| way_forward.to_owned()),
+            way_forward: Some(way_forward.to_owned()),
         }
     }
 
@@ -59,14 +55,14 @@ impl Backend for Attempt<'_> {
 
     async fn make_room(&mut self) -> Result<()> {
         let steps = &self.plan.steps.make_room;
-        if steps.iter().any(|step| !matches!(step, Step::CreateAhead(_))) {
+        if !steps.is_empty() {
             self.service().host.defer_signals().await?;
         }
         steps::run(self, steps).await.map(drop)
     }
 
     async fn run_jobs(&mut self, _: &CancellationToken) -> Result<Option<Failure>> {
-        self.progress = Progress::Starting;
+        recording::note_first_run(self)?;
         let failure = steps::run(self, &self.plan.steps.jobs).await?;
         Ok(failure.map(|failure| Failure {
             problem: format!("was not started, because {}", failure.problem),
@@ -75,7 +71,6 @@ impl Backend for Attempt<'_> {
     }
 
     async fn start(&mut self) -> Result<Option<Failure>> {
-        self.progress = Progress::Starting;
         steps::run(self, &self.plan.steps.start).await
     }
 
@@ -118,7 +113,6 @@ impl Backend for Attempt<'_> {
             )));
         }
 
-        edits::report(self)?;
         recording::note_end(self).await?;
         if let Err(error) = report::name_what_is_left(self).await {
             warn(&error.describe().0);
@@ -137,35 +131,11 @@ impl Backend for Attempt<'_> {
         }
 
         let Change { namespace, version, .. } = &self.plan.change;
-        let data = match self.progress != Progress::Untouched && self.plan.has_data {
-            true => format!("\n{DATA_WARNING}"),
-            false => String::new(),
-        };
-        CommandError::RolloutFailed(format!("{namespace} {version} {}{data}", failure.problem))
+        CommandError::RolloutFailed(format!("{namespace} {version} {}", failure.problem))
     }
 
     async fn pause(&mut self) -> Result<Option<Pause>> {
-        let old = self.way_back.as_ref().map(|way_back| way_back.previous.version.clone());
-        let is_old_stopped = self.plan.change.order == Order::StopFirst;
-        if self.edits.has_given_up && self.edits.may_have_migrated {
-            return Ok(Some(Pause { keeps_running: false, old, is_old_stopped }));
-        }
-
-        if self.progress == Progress::Starting && self.plan.change.order == Order::StopFirst {
-            dependencies::await_running_jobs(self).await?;
-        }
-
-        let is_active = self.has_late_dependency
-            || self.service().refresh(&self.new).await?.iter().any(Container::is_active);
-        self.progress = match (self.progress, is_active) {
-            (Progress::Untouched, true) => Progress::Starting,
-            (Progress::Starting | Progress::Ready, false) => Progress::Ended,
-            (known, _) => known,
-        };
-
-        let reaction = react(self.plan.change.order, self.plan.caution, self.progress);
-        let keeps_running = reaction == Reaction::KeepRunning;
-        Ok((reaction != Reaction::GoBack).then_some(Pause { keeps_running, old, is_old_stopped }))
+        pause::after_failure(self).await
     }
 
     async fn begin_withdrawal(&mut self) -> Result<()> {

@@ -1,15 +1,14 @@
 //! Tests a version that has stopped its predecessor first, and finds out which of its servers is to blame.
 
-use super::attempt::Attempt;
+use super::attempt::{Attempt, Progress};
 use super::judging::failure::Failure;
-use super::judging::reaction::Progress;
 use super::judging::visitors::PROBATION;
 use super::judging::{checks, crashes, proxy};
 use super::{companions, one_shots};
 use crate::Result;
 use crate::containers::container::Container;
 use crate::containers::release::docker::service::names;
-use crate::containers::release::plan::{Caution, Plan};
+use crate::containers::release::plan::{Plan, Reaction};
 use crate::process::terminal::{say, warn};
 
 pub(super) async fn judge(attempt: &mut Attempt<'_>) -> Result<Option<Failure>> {
@@ -107,7 +106,7 @@ async fn find_ended_upstream(attempt: &Attempt<'_>) -> Result<Option<Failure>> {
         return Ok(None);
     }
     match attempt.service().refresh(&attempt.new).await?.iter().find(|front| front.is_running()) {
-        Some(front) => proxy::find_end(attempt.session, front, &upstreams, attempt.patience()).await,
+        Some(front) => proxy::find_end(attempt.session, front, &upstreams).await,
         None => Ok(None),
     }
 }
@@ -115,9 +114,9 @@ async fn find_ended_upstream(attempt: &Attempt<'_>) -> Result<Option<Failure>> {
 /// Restarts a proxy that may have the former address of its upstream. Returns false if nothing suggests that.
 pub(super) async fn restart_stale_proxy(attempt: &Attempt<'_>) -> Result<bool> {
     let service = attempt.service();
-    let Plan { companions, caution, .. } = attempt.plan;
-    // Its sidecars would lose their network. A proxy may also share its container with a program that is migrating.
-    if companions.dependencies.is_empty() || !companions.sidecars.is_empty() || *caution == Caution::Pause {
+    let Plan { companions, reaction, .. } = attempt.plan;
+    // Its sidecars would lose their network.
+    if companions.dependencies.is_empty() || !companions.sidecars.is_empty() {
         return Ok(false);
     }
 
@@ -127,6 +126,17 @@ pub(super) async fn restart_stale_proxy(attempt: &Attempt<'_>) -> Result<bool> {
     let Some(moved) = proxy::find_moved(attempt.session, front, &companions.dependencies).await? else {
         return Ok(false);
     };
+
+    // A proxy may share its container with a program that is migrating.
+    if *reaction == Reaction::Pause {
+        warn(&format!(
+            "{} has restarted, and may have another address. Unless {} is migrating, run `{}`",
+            moved.name(),
+            service.name,
+            service.flags.compose_line(&["restart", "--no-deps", service.name])
+        ));
+        return Ok(false);
+    }
     say(&format!(
         "restarting {}, because {} has restarted and may have another address",
         names(&fronts),

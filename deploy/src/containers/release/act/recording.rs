@@ -13,9 +13,8 @@ use crate::containers::release::plan::{Bookkeeping, WayBack};
 use crate::containers::release::project::definition::Order;
 use crate::containers::release::records::images::{self, Saved};
 use crate::containers::release::records::previous::{Previous, UNKNOWN_VERSION};
-use crate::containers::release::records::{LastOneShots, Records, Unfinished};
+use crate::containers::release::records::{Records, Unfinished};
 use crate::containers::release::snapshot::Observation;
-use crate::process::env::unix_ms;
 use crate::process::terminal::warn;
 use crate::{CommandError, Result};
 
@@ -42,8 +41,8 @@ pub(super) async fn secure_way_back(attempt: &mut Attempt<'_>) -> Result<()> {
         return Ok(());
     }
 
-    let Attempt { plan, records, way_back, .. } = attempt;
-    records.last_one_shots.set(plan.bookkeeping.one_shots.clone())?;
+    attempt.has_run_before |= attempt.way_back.as_ref().is_some_and(|way_back| !way_back.is_untouched);
+    let Attempt { records, way_back, .. } = attempt;
     if let Some(Unfinished { previous, .. }) = overtaken {
         // The version of an unfinished release has served. If this one fails too, `--rollback` must still reach the one before.
         keep_images(service, &previous, images::PREVIOUS).await?;
@@ -54,6 +53,12 @@ pub(super) async fn secure_way_back(attempt: &mut Attempt<'_>) -> Result<()> {
         Some(Unfinished { previous, .. }) => keep_images(service, previous, images::CURRENT).await,
         None => Ok(()),
     }
+}
+
+/// Precedes the first job or container of the version, so that no later command takes the data for untouched.
+pub(super) fn note_first_run(attempt: &mut Attempt<'_>) -> Result<()> {
+    let touched = attempt.way_back.clone().map(|way_back| Unfinished { is_untouched: false, ..way_back });
+    attempt.records.unfinished.set(touched)
 }
 
 pub(super) async fn note_victory(attempt: &mut Attempt<'_>) -> Result<()> {
@@ -67,11 +72,6 @@ pub(super) async fn note_victory(attempt: &mut Attempt<'_>) -> Result<()> {
             keep_images(service, previous, images::PREVIOUS).await?;
             records.previous.set(Some(previous.clone()))?;
         }
-        let one_shots = plan.bookkeeping.one_shots.clone();
-        records.last_one_shots.set(one_shots.map(|last| LastOneShots {
-            succeeded_ms: last.succeeded_ms.or_else(|| Some(unix_ms())),
-            ..last
-        }))?;
         records.failed.set(false)?;
     }
     images::keep(service, new.first().unwrap_or(model), images::CURRENT).await;
@@ -137,7 +137,7 @@ async fn describe_way_back(
                 ),
                 None => (None, None),
             };
-            Unfinished { previous, findings, traffic, image: String::new(), guessed_jobs: Vec::new() }
+            Unfinished { previous, findings, traffic, image: String::new(), is_untouched: true }
         }
         _ => return Ok(None),
     };
@@ -153,7 +153,6 @@ async fn describe_way_back(
     previous.order = Some(order);
     previous.one_shots.clone_from(&plan.companions.one_shots);
     unfinished.image.clone_from(&attempt.model.image);
-    unfinished.guessed_jobs.clone_from(&plan.bookkeeping.guessed_jobs);
     Ok(Some(unfinished))
 }
 

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use super::attempt::Attempt;
+use super::attempt::{Attempt, Progress};
 use super::judging::failure::Failure;
-use super::judging::reaction::Progress;
 use super::judging::visitors::Visitors;
 use super::traffic::drain;
-use super::{canary, companions, creation, dependencies, hooks, neighbors, one_shots, probation};
+use super::{canary, companions, creation, dependencies, hooks, mounts, neighbors, one_shots, probation};
 use crate::containers::container::Container;
 use crate::containers::release::docker::service::names;
 use crate::containers::release::plan::Change;
@@ -103,8 +102,8 @@ async fn await_migration(attempt: &mut Attempt<'_>, failed: &Step, failure: &Fai
         return Ok(false);
     }
     say(&format!(
-        "{subject} has failed while {} was running, so it is repeated once that has ended. If it is a worker, end the \
-         wait with `docker stop`",
+        "{subject} has failed while {} was running, so it is repeated once that has ended. To end the wait, use \
+         `docker stop`",
         names(&late)
     ));
     // However they end, because the version may have recovered meanwhile.
@@ -116,8 +115,7 @@ async fn perform(attempt: &mut Attempt<'_>, step: &Step) -> Result<Option<Failur
     let service = attempt.service();
     match step {
         Step::AwaitEarlierJobs(containers) => dependencies::await_earlier_jobs(attempt, containers).await?,
-        Step::CreateBeside(count) => creation::create_beside(attempt, *count).await?,
-        Step::CreateDependencies(needs) => creation::create_dependencies(attempt, needs).await?,
+        Step::TestMounts => mounts::test(attempt).await?,
         // Visitors may be failing until a rollback has ended.
         Step::CountVisitors if attempt.is_rollback() => {
             attempt.visitors =
@@ -127,7 +125,7 @@ async fn perform(attempt: &mut Attempt<'_>, step: &Step) -> Result<Option<Failur
 
         Step::StopWorkers(workers) => {
             say(&format!("stopping {} before {}", workers.join(", "), service.name));
-            companions::stop(service, workers).await?;
+            attempt.stop_old_companions(workers).await?;
         }
         Step::HoldRequests => _ = attempt.holds.raise(&attempt.session.registry, attempt.gap()).await,
         Step::DrainOld => {
@@ -135,16 +133,17 @@ async fn perform(attempt: &mut Attempt<'_>, step: &Step) -> Result<Option<Failur
             drain::before_gap(attempt.session, &attempt.old).await?;
             attempt.pause_dependants().await;
         }
-        Step::StopOld => service.apply("stop", &attempt.old).await?,
-        Step::StopCompanions(names) => companions::stop(service, names).await?,
-        Step::CreateAhead(names) => creation::create_ahead(attempt, names).await?,
+        Step::StopOld => attempt.stop_old(&attempt.old).await?,
+        Step::StopCompanions(names) => attempt.stop_old_companions(names).await?,
 
         Step::StartDependency(need) => return dependencies::start(attempt, need).await,
         Step::AwaitDependency(need) => return dependencies::await_condition(attempt, need).await,
         Step::RestoreDependencies(names) => {
             companions::restore_dependencies(service, names, attempt.target.as_ref()).await?;
         }
+        Step::CreateBeside(count) => creation::create_beside(attempt, *count).await?,
         Step::RunHooks => {
+            attempt.has_run_hooks = true;
             return hooks::pre_start(service, attempt.new.first().unwrap_or(&attempt.model)).await;
         }
         Step::StartOneShots(names) => one_shots::start(attempt, names).await?,
@@ -168,6 +167,10 @@ async fn perform(attempt: &mut Attempt<'_>, step: &Step) -> Result<Option<Failur
         Step::Follow(names) => follow(attempt, names).await?,
         Step::RemoveOld => canary::remove_old(attempt).await?,
         Step::WatchCompanions(names) => return attempt.watch_companions(names).await?.finish(service).await,
+        Step::RemoveJobs(names) => {
+            let jobs = service.refresh(&attempt.seen.named(names)).await?;
+            service.apply("rm", &Vec::from_iter(jobs.into_iter().filter(|job| !job.is_active()))).await?;
+        }
         Step::WatchVisitors => {
             if attempt.visitors.is_none() {
                 attempt.count_visitors().await;
@@ -183,10 +186,8 @@ async fn perform(attempt: &mut Attempt<'_>, step: &Step) -> Result<Option<Failur
 async fn start(attempt: &mut Attempt<'_>) -> Result<Option<Failure>> {
     let Change { namespace, version, .. } = &attempt.plan.change;
     say(&format!("starting {namespace} {version}"));
+    attempt.has_run_hooks |= !attempt.service().definition.pre_start.is_empty();
     let started = start_containers(attempt).await;
-    if attempt.edits.has_given_up {
-        return started.map(|()| None);
-    }
 
     let mut new = attempt.service().containers().await?;
     // A rollback may have restarted old ones.

@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use super::attempt::Attempt;
-use super::judging::reaction::Progress;
+use super::attempt::{Attempt, Progress};
 use super::judging::readiness::Startup;
 use super::judging::visitors::Visitors;
 use super::traffic::drain;
 use super::{companions, hooks, neighbors};
 use crate::containers::container::Container;
 use crate::containers::release::docker::service::names;
-use crate::containers::release::plan::Caution;
 use crate::containers::release::project::definition::Order;
 use crate::containers::release::records::previous::Previous;
 use crate::process::terminal::say;
@@ -43,7 +41,7 @@ pub(super) async fn take(attempt: &mut Attempt<'_>) -> Result<bool> {
 
 /// The new containers leave only once the old ones have their requests back.
 async fn remove_canary(attempt: &Attempt<'_>) -> Result<bool> {
-    let Attempt { session, plan, new, old, progress, .. } = attempt;
+    let Attempt { session, new, old, progress, .. } = attempt;
     if drain::losers(session, new, old).await? {
         attempt.service().remove(new).await?;
         if let Some(visitors) = count_visitors(attempt).await {
@@ -54,7 +52,7 @@ async fn remove_canary(attempt: &Attempt<'_>) -> Result<bool> {
 
     // They are all that is left, so no shield may keep requests from them.
     drain::end(&session.registry.client, session.partition_nodes(new).await?.0).await?;
-    match !old.is_empty() && *progress == Progress::Ended && plan.caution != Caution::None {
+    match !old.is_empty() && *progress == Progress::Ended {
         true => Err(CommandError::Unavailable("the old version does not serve either".to_owned())),
         false => Ok(false),
     }
@@ -88,7 +86,7 @@ async fn restore(attempt: &mut Attempt<'_>, previous: &Previous) -> Result<()> {
 
 /// The old version may fail on what the new one or its job has left.
 async fn count_visitors(attempt: &Attempt<'_>) -> Option<Visitors> {
-    let way_back = attempt.way_back.as_ref().filter(|_| attempt.plan.has_data)?;
+    let way_back = attempt.way_back.as_ref()?;
     Visitors::begin(&attempt.session.registry, &way_back.previous.version).await
 }
 

@@ -7,7 +7,7 @@
 //! | [`roles`] | what is each other service: a job, a one-shot, a worker? |
 //! | [`scope`] | which of them change this time, and what do they need? |
 //! | [`order`] | may the versions overlap? |
-//! | [`refusals`] | may the release begin? |
+//! | [`refusals`], [`undeclared`] | may the release begin? |
 //! | [`steps`] | what happens, in which order? |
 //! | [`notes`] | what else should the operator know? |
 //!
@@ -24,6 +24,7 @@ mod scenarios;
 mod scope;
 mod situation;
 mod steps;
+mod undeclared;
 
 use self::situation::Situation;
 use super::plan::Decision;

@@ -5,8 +5,8 @@ use kenger_types::text;
 use super::situation::{Generations, Situation};
 use crate::CommandError;
 use crate::containers::labels::{HealthLabel, Labels};
-use crate::containers::release::plan::role::{Guess, Part, Reason, Role};
-use crate::containers::release::plan::step::{Need, ONE_SHOTS_WAIT_MAX, Step};
+use crate::containers::release::plan::role::{Part, Reason, Role};
+use crate::containers::release::plan::step::{ONE_SHOTS_WAIT_MAX, Step};
 use crate::containers::release::plan::{Change, DATA_WARNING, Goal, Note, Origin, Plan, WayBack};
 use crate::containers::release::project::definition::Order;
 use crate::containers::release::snapshot::{Freshness, Instance, Lack, Replaced};
@@ -33,10 +33,8 @@ pub(super) fn of_release(
     notes.extend(missing_checks(situation, plan));
     notes.extend(about_replicas(situation, change));
     notes.extend(inherited_labels(situation));
-    notes.extend(obstacles_to_declarations(situation, plan));
     notes.extend(waits_for_dependencies(situation, plan));
     notes.extend(outdated_services(situation, plan));
-    notes.extend(missing_migrations(situation, plan));
 
     if change.order == Order::StartFirst {
         notes.extend(generations.old.iter().copied().flat_map(abandoned_volumes));
@@ -85,7 +83,7 @@ pub(super) fn of_rollback(
     if !newer.is_empty() {
         notes.push(Note::Warning(format!("these services stay on the newer version: {newer}")));
     }
-    notes.extend(plan.has_data.then(|| Note::Warning(DATA_WARNING.to_owned())));
+    notes.push(Note::Warning(DATA_WARNING.to_owned()));
     notes
 }
 
@@ -135,23 +133,6 @@ fn inherited_labels(situation: &Situation<'_>) -> Option<Note> {
     })
 }
 
-/// Names the further edits without which Compose would reject the line that settles a guess.
-fn obstacles_to_declarations(Situation { project, service, .. }: &Situation<'_>, plan: &Plan) -> Vec<Note> {
-    let mut notes = Vec::new();
-    for (name, part) in plan.parts.iter().filter(|(_, part)| matches!(part.reason, Reason::Guess(_))) {
-        if part.role == Role::OneShot && project.depends_on(name, service) {
-            notes.push(format!("To become a job, {name} must no longer depend on {service}"));
-        }
-
-        let required = project.dependants_of(name).filter(|(_, demand)| demand.is_required());
-        let dependants = Vec::from_iter(required.map(|(dependant, _)| dependant)).join(", ");
-        if !dependants.is_empty() {
-            notes.push(format!("To be left alone, {name} must also leave the depends_on of {dependants}"));
-        }
-    }
-    notes.into_iter().map(Note::Plain).collect()
-}
-
 /// Without the version, it is unknown whether the active rollout is a rival.
 fn aborted_rollout(Situation { request, snapshot, .. }: &Situation<'_>, plan: &Plan) -> Option<Note> {
     let is_certain = snapshot.sample.template.version.is_some() || request.replace;
@@ -172,9 +153,8 @@ fn saved_image(Situation { project, definition, existing, .. }: &Situation<'_>, 
     })
 }
 
-/// A worker that had crashed looks like a one-shot, and then makes this wait as long as it can be.
 fn wait_for_one_shots(plan: &Plan) -> Option<Note> {
-    let names = [plan.companions.one_shots.as_slice(), &plan.bookkeeping.guessed_jobs].concat().join(" or ");
+    let names = plan.one_shots().join(" or ");
     let delays_way_back = plan.change.order == Order::StopFirst && !matches!(plan.way_back, WayBack::None);
     (delays_way_back && !names.is_empty()).then(|| {
         Note::Plain(format!(
@@ -231,10 +211,7 @@ fn outdated_services(situation: &Situation<'_>, plan: &Plan) -> Vec<Note> {
             _ => &mut foreign,
         };
         // The command would start what an operator has stopped, and kill an import.
-        if !matches!(
-            part.reason,
-            Reason::Stopped | Reason::Guess(Guess::WasStopped) | Reason::InactiveProfile
-        ) {
+        if !matches!(part.reason, Reason::Stopped | Reason::InactiveProfile) {
             group.names.push(name);
         }
         group.descriptions.push(format!("{name} ({difference})"));
@@ -283,19 +260,6 @@ fn difference(situation: &Situation<'_>, name: &str, part: Part) -> Option<&'sta
     }
 }
 
-/// `docker system prune` removes the exited container that would have shown it.
-fn missing_migrations(situation: &Situation<'_>, plan: &Plan) -> Vec<Note> {
-    let is_missing =
-        |part: &Part| part.reason == Reason::Guess(Guess::HasNoContainer) && !plan.change.is_idle();
-    let note = |name: &str| {
-        Note::Warning(format!(
-            "{name} may be a migration, and does not run. If the new version needs it, make it a job, or run `{}`",
-            situation.request.compose.compose_line(&["up", "-d", "--no-deps", name])
-        ))
-    };
-    plan.parts.iter().filter(|(_, part)| is_missing(part)).map(|(name, _)| note(name)).collect()
-}
-
 /// A dry run may reject a version that it has only assumed.
 pub(super) fn with_assumption(
     Situation { snapshot, .. }: &Situation<'_>,
@@ -321,7 +285,7 @@ fn obstacle(lack: &Lack) -> String {
 }
 
 /// For a dry run. A release gets what it lacks instead.
-fn unknowns(Situation { request, snapshot, project, service, .. }: &Situation<'_>, plan: &Plan) -> Vec<Note> {
+fn unknowns(Situation { request, snapshot, project, .. }: &Situation<'_>, plan: &Plan) -> Vec<Note> {
     let own = snapshot.sample.lacks.iter().map(|lack| {
         let assumption = if matches!(lack, Lack::Image(_)) {
             ". This plan assumes a new image without a new VOLUME"
@@ -336,15 +300,6 @@ fn unknowns(Situation { request, snapshot, project, service, .. }: &Situation<'_
             project.image_of(name)
         )
     });
-    let needs = plan.steps.setup.iter().flat_map(|step| match step {
-        Step::CreateDependencies(needs) => needs.as_slice(),
-        _ => &[],
-    });
-    let jobs = needs.filter_map(|Need { name, .. }| {
-        let image = project.image_of(name);
-        (snapshot.image_id_of(name).is_none() && image != project.image_of(service))
-            .then(|| format!("Unknown without a pull or build of {image}: whether {name} can start"))
-    });
     let rival = snapshot
         .namespace
         .active_rollout()
@@ -352,5 +307,5 @@ fn unknowns(Situation { request, snapshot, project, service, .. }: &Situation<'_
     let rival = rival.map(|rival| {
         format!("The rollout of {} has not ended, so another version may need --replace", rival.to)
     });
-    own.chain(rival).chain(others).chain(jobs).map(Note::Plain).collect()
+    own.chain(rival).chain(others).map(Note::Plain).collect()
 }

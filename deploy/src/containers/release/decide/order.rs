@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use super::scope::Scope;
 use super::situation::Situation;
-use crate::containers::release::plan::role::Role;
 use crate::containers::release::plan::step::Action;
 use crate::containers::release::project::definition::Order;
 use crate::containers::release::snapshot::Template;
@@ -14,6 +13,8 @@ use crate::containers::release::snapshot::Template;
 pub(super) struct Hazards {
     chosen: Option<Order>,
     obstacle: Option<String>,
+    /// A stop-first release has not ended, and its version may be migrating.
+    is_paused: bool,
     dependants: Vec<String>,
     /// Those that run, and change with the service. One of them may be what serves the visitors.
     dependencies: Vec<String>,
@@ -50,18 +51,22 @@ impl Hazards {
     /// Also finds those of the other services and machines.
     pub(super) fn of_release(situation: &Situation<'_>, scope: &Scope, replicas: usize) -> Self {
         let Situation { snapshot, project, service, definition, .. } = situation;
-        let Scope { parts, companions, needs } = scope;
+        let Scope { companions, needs, .. } = scope;
         let mut hazards = Self {
             dependencies: companions.dependencies.clone(),
             workers: companions.workers.clone(),
+            is_paused: situation.unfinished.is_some_and(|record| record.order == Some(Order::StopFirst))
+                && !situation.existing.iter().any(|container| container.has_node),
             runs_elsewhere: snapshot.namespace.runs_elsewhere,
             ..Self::of_containers(situation, &snapshot.sample.template, replicas)
         };
 
         for need in needs {
             let name = &need.name;
-            if parts.get(name).is_some_and(|part| part.role == Role::Job) {
+            if need.dependency.is_job() {
                 hazards.migrations.push(format!("the job {name}"));
+            } else if need.action == Action::Launch {
+                hazards.migrations.push(format!("the one-shot service {name}"));
             } else if need.action == Action::Run {
                 hazards.workers.push(name.clone());
             } else if project.depends_on(service, name) && !project.share_code(name, service) {
@@ -83,6 +88,8 @@ impl Hazards {
 
         if let Some(obstacle) = &self.obstacle {
             stop_first(format!("it cannot run twice with {obstacle}"))
+        } else if self.is_paused {
+            stop_first("the unfinished release has stopped first".to_owned())
         } else if let Some(order) = self.chosen {
             (order, "the file says so".to_owned())
         } else if let Some(dependant) = self.dependants.first() {
@@ -151,6 +158,7 @@ mod tests {
                 .into_iter()
                 .find_map(|(fact, order)| has(fact).then_some(order)),
             obstacle: list("name", "a container_name").pop(),
+            is_paused: has("paused"),
             dependants: list("dependant", "nginx"),
             dependencies: list("dependency", "backend"),
             migrations: list("job", "the job migrate"),
@@ -179,6 +187,7 @@ mod tests {
             ("replicas dependant", StopFirst),
             ("replicas machines dependency", StopFirst),
             ("name", StopFirst),
+            ("paused start-first replicas", StopFirst),
             ("stop-first replicas", StopFirst),
         ] {
             let (order, reason) = hazards(facts).decide();

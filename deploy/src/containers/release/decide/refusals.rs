@@ -6,9 +6,10 @@ use super::scope::Scope;
 use super::situation::{Generations, Situation};
 use crate::containers::labels::Labels;
 use crate::containers::release::plan::Change;
-use crate::containers::release::plan::role::{Guess, Reason, Role};
+use crate::containers::release::plan::role::Role;
+use crate::containers::release::plan::step::JOB_RESTARTS_MAX;
 use crate::containers::release::project::definition::Order;
-use crate::containers::release::snapshot::Freshness;
+use crate::containers::release::snapshot::{Freshness, Instance};
 use crate::driver::Options;
 use crate::{CommandError, Result};
 
@@ -19,6 +20,14 @@ pub(super) fn check_file(situation: &Situation<'_>, scope: &Scope) -> Result<()>
         return Err(CommandError::Usage(
             "a release runs each pre_start hook once; remove per_replica".to_owned(),
         ));
+    }
+
+    if let Some(action) =
+        definition.failure_action().filter(|action| !["pause", "rollback", "continue"].contains(action))
+    {
+        return Err(CommandError::Usage(format!(
+            "{service} has `failure_action: {action}`; write pause or rollback"
+        )));
     }
 
     let sampled = situation.project.with_dependencies(service);
@@ -59,29 +68,22 @@ pub(super) fn check_change(
     check_rival(situation, change)
 }
 
-/// Rejects a release that would kill a migration. One that the engine has restarted is failing anyway.
+/// Rejects a release that would kill a one-shot. One that the engine keeps restarting has failed.
 pub(super) fn check_one_shots(situation: &Situation<'_>, scope: &Scope, change: &Change) -> Result<()> {
-    let Situation { request, snapshot, project, .. } = situation;
-    if is_repeated(situation, change) || !may_judge_version(situation) {
-        return Ok(());
-    }
-
-    for (name, part) in &scope.parts {
-        let is_one_shot = part.role == Role::OneShot || part.reason == Reason::Guess(Guess::WasLaunched);
+    let Situation { snapshot, project, .. } = situation;
+    for (name, _) in scope.parts.iter().filter(|(_, part)| part.role == Role::OneShot && part.changes) {
+        let definition = project.definition(name);
         // A release first gets a missing image, which may turn out to be the same.
-        let is_known = request.dry_run || snapshot.image_id_of(name).is_some();
-        if !(is_one_shot && part.changes && is_known && situation.is_outdated(name)) {
-            continue;
-        }
+        let is_replaced =
+            situation.surely_differs(name) || (change.needs_start && definition.refers_to_containers());
+        let runs = |own: &&Instance| own.is_running() || (own.is_active() && own.restarts < JOB_RESTARTS_MAX);
 
-        let containers = snapshot.containers_of(name);
-        if let Some(running) = containers.iter().find(|own| own.is_running() && own.restarts == 0) {
-            // After `docker stop`, the next release would leave it alone.
+        if let Some(running) = snapshot.containers_of(name).into_iter().find(runs).filter(|_| is_replaced) {
             return Err(CommandError::Conflict(format!(
-                "{0} still runs and may be migrating, and this release would kill it. Let it end, or remove it with \
-                 `docker rm -f {0}`. If it is a worker, give {name} `{1}`",
+                "{0} still runs and may be migrating, and this release would kill it. Let it end, or run `docker stop {0}`. If \
+                 it is a worker, give {name} `{1}`",
                 running.name,
-                project.definition(name).worker_declaration()
+                definition.restart_declarations()[0]
             )));
         }
     }

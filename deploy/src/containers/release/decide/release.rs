@@ -8,11 +8,12 @@ use kenger_types::rollout::RolloutState;
 use super::order::Hazards;
 use super::scope::Scope;
 use super::situation::{Generations, Situation};
-use super::{notes, refusals, steps};
+use super::{notes, refusals, steps, undeclared};
 use crate::Result;
-use crate::containers::release::plan::step::{Steps, guessed_jobs};
+use crate::containers::release::plan::role::Role;
+use crate::containers::release::plan::step::{Action, Steps};
 use crate::containers::release::plan::{
-    Bookkeeping, Caution, Change, Goal, Note, Plan, Preparation, WayBack,
+    Bookkeeping, Change, Goal, Note, Plan, Preparation, Reaction, WayBack,
 };
 use crate::containers::release::project::definition::Order;
 use crate::containers::release::snapshot::{Freshness, Instance, Replaced, Rollout, names};
@@ -30,7 +31,7 @@ pub(super) fn plan(situation: &Situation<'_>) -> Result<Plan> {
 
     let changed_sidecar = find_changed_sidecar(situation);
     let is_up_to_date = is_unchanged(situation) && changed_sidecar.is_none();
-    let scope = Scope::of_release(situation, &version, is_up_to_date);
+    let scope = Scope::of_release(situation, is_up_to_date);
     refusals::check_file(situation, &scope)?;
 
     let hazards = Hazards::of_release(situation, &scope, replicas);
@@ -58,6 +59,9 @@ pub(super) fn plan(situation: &Situation<'_>) -> Result<Plan> {
     let options = options(situation, &change, &generations);
     let has_lost = has_lost_unwatched(situation, &change, &generations);
     let qualify = |refusal| notes::with_assumption(situation, refusal);
+    if !has_lost {
+        undeclared::check(situation, &scope)?;
+    }
     refusals::check_change(situation, &change, &generations).map_err(qualify)?;
     if !has_lost {
         refusals::check_rollout(situation, &change, options).map_err(qualify)?;
@@ -65,27 +69,18 @@ pub(super) fn plan(situation: &Situation<'_>) -> Result<Plan> {
         refusals::check_namesakes(situation, &scope, &change).map_err(qualify)?;
     }
 
-    let has_data = situation.has_data(template, &scope.companions, &scope.needs);
+    let way_back = situation.way_back(&change.version, &generations.old, resumed, &scope.companions)?;
     let has_canary = has_canary(situation, &change, options);
     let mut plan = Plan {
         goal: Goal::Release,
-        guesses: scope.guesses(situation),
         dependants: scope.dependants(situation, order),
         preparation: preparation(situation, &scope),
         steps: steps::of_release(situation, &scope, &change, &generations, has_canary),
         options,
         judges: !request.now,
-        has_data,
-        may_fail_in_migration: scope.needs.iter().any(|need| need.dependency.is_job())
-            || !definition.pre_start.is_empty(),
-        caution: Caution::of(has_data, definition.pauses_on_failure()),
-        way_back: situation.way_back(&change.version, &generations.old, resumed, &scope.companions)?,
-        bookkeeping: Bookkeeping {
-            forgets_unfinished: resumed.is_none(),
-            one_shots: scope.one_shots_record(situation, &change.version),
-            guessed_jobs: guessed_jobs(&scope.needs).cloned().collect(),
-            ..Bookkeeping::default()
-        },
+        reaction: reaction(situation, &scope, &change, &way_back),
+        way_back,
+        bookkeeping: Bookkeeping { forgets_unfinished: resumed.is_none(), ..Bookkeeping::default() },
         notes: Vec::new(),
         advice_on_failure: None,
         change,
@@ -155,6 +150,20 @@ fn options(
     }
 }
 
+fn reaction(situation: &Situation<'_>, scope: &Scope, change: &Change, way_back: &WayBack) -> Reaction {
+    let Situation { snapshot, definition, existing, .. } = situation;
+    // Only a setting such as the memory limit differs.
+    let is_restart = matches!(way_back, WayBack::Containers { version, .. } if *version == change.version)
+        && existing.iter().all(|container| container.template.image == snapshot.sample.template.image)
+        && scope.parts.iter().all(|(name, part)| !part.changes || situation.is_current(name));
+
+    match definition.failure_action() {
+        Some("rollback") => Reaction::DeclaredReturn,
+        _ if is_restart => Reaction::Return,
+        _ => Reaction::Pause,
+    }
+}
+
 fn has_canary(situation: &Situation<'_>, Change { version, .. }: &Change, options: Options) -> bool {
     let namespace = &situation.snapshot.namespace;
     let is_rolling_out = namespace.active_rollout().is_some_and(|active| active.to == *version);
@@ -180,7 +189,6 @@ fn withdrawal(plan: Plan) -> Plan {
     Plan {
         goal: Goal::Withdrawal,
         parts: BTreeMap::new(),
-        guesses: Vec::new(),
         preparation: Preparation::default(),
         steps: Steps::default(),
         way_back: WayBack::None,
@@ -196,8 +204,21 @@ fn preparation(situation: &Situation<'_>, scope: &Scope) -> Preparation {
     let serving = existing.first().filter(|_| may_move_tag && unfinished.is_none());
 
     let mut fetched = BTreeSet::from([project.image_of(service)]);
+    let undeclared = scope.parts.iter().filter(|(_, part)| part.role == Role::Undeclared && part.changes);
     let mut fetches = [scope.companions.lasting(), scope.companions.one_shots.clone()].concat();
-    fetches.retain(|name| snapshot.image_id_of(name).is_none() && fetched.insert(project.image_of(name)));
+    fetches.extend(undeclared.map(|(name, _)| name.clone()));
+    fetches.retain(|name| snapshot.image_id_of(name).is_none());
+
+    let needs = scope.needs.iter().filter(|need| match need.action {
+        Action::Keep | Action::Replace => false,
+        Action::Start => snapshot.image_id_of(&need.name).is_none(),
+        Action::Run | Action::Launch => {
+            snapshot.image_id_of(&need.name).is_none() || project.definition(&need.name).fetches_image(true)
+        }
+    });
+    let optional = needs.clone().filter(|need| !need.dependency.is_required()).map(|need| need.name.clone());
+    fetches.extend(needs.map(|need| need.name.clone()));
+    fetches.retain(|name| fetched.insert(project.image_of(name)));
 
     // The service may only use the image that another one builds.
     let mut makers = scope.created().filter(|name| {
@@ -211,6 +232,7 @@ fn preparation(situation: &Situation<'_>, scope: &Scope) -> Preparation {
         endangered_image: serving.map(|container| container.template.image.clone()),
         needs_sample,
         fetches,
+        optional: optional.collect(),
     }
 }
 

@@ -11,7 +11,7 @@ use super::scope::Scope;
 use super::situation::{Generations, Situation};
 use super::{notes, steps};
 use crate::containers::release::plan::{
-    Bookkeeping, Caution, Change, Decision, Goal, Origin, Plan, Preparation, WayBack,
+    Bookkeeping, Change, Decision, Goal, Origin, Plan, Preparation, Reaction, WayBack,
 };
 use crate::containers::release::project::definition::Order;
 use crate::containers::release::snapshot::{Fate, Replaced, names};
@@ -133,17 +133,13 @@ fn plan(situation: &Situation<'_>, target: &Replaced, origin: Origin) -> Result<
         replaces: !generations.old.is_empty(),
     };
 
-    let has_data = situation.has_data(&target.template, &scope.companions, &scope.needs);
     let mut plan = Plan {
-        guesses: Vec::new(),
         dependants: scope.dependants(situation, order),
         preparation: Preparation { leftovers: situation.leftovers(), ..Preparation::default() },
         steps: steps::of_rollback(situation, &scope, &change),
         options: Options::ROLLBACK,
         judges: false,
-        has_data,
-        may_fail_in_migration: false,
-        caution: Caution::of(has_data, false),
+        reaction: Reaction::Return,
         way_back: match order == Order::StopFirst && generations.old_ones_run() {
             true => situation.way_back(&target.version, &generations.old, None, &scope.companions)?,
             false => WayBack::None,

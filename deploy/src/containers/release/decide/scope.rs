@@ -2,15 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use kenger_types::ServiceVersion;
-
 use super::roles;
 use super::situation::Situation;
-use crate::containers::release::plan::role::{Companions, Guess, Part, Reason, Role};
+use crate::containers::release::plan::role::{Companions, Part, Reason, Role};
 use crate::containers::release::plan::step::{Action, Need};
 use crate::containers::release::plan::{Dependant, PauseLength};
 use crate::containers::release::project::definition::{Definition, Dependency, Order};
-use crate::containers::release::records::LastOneShots;
 use crate::containers::release::snapshot::{Fate, Replaced};
 
 pub(super) struct Scope {
@@ -22,17 +19,14 @@ pub(super) struct Scope {
 
 impl Scope {
     /// `is_up_to_date`: the service itself keeps its containers.
-    pub(super) fn of_release(
-        situation: &Situation<'_>,
-        version: &ServiceVersion,
-        is_up_to_date: bool,
-    ) -> Self {
+    pub(super) fn of_release(situation: &Situation<'_>, is_up_to_date: bool) -> Self {
         let mut parts = BTreeMap::new();
         for (name, definition) in situation.other_services() {
             let (role, reason) = roles::of_service(situation, name, definition);
             let changes = match role {
                 Role::LeftAlone | Role::Sidecar | Role::Job => false,
-                Role::OneShot => runs_again(situation, name, reason, version, is_up_to_date),
+                Role::OneShot => !is_up_to_date || !has_succeeded(situation, name),
+                Role::Undeclared => would_be_created(situation, name),
                 Role::Worker | Role::Dependency => {
                     reason == Reason::ChangedWithRelease || (!is_up_to_date && situation.is_outdated(name))
                 }
@@ -101,8 +95,10 @@ impl Scope {
     /// A sidecar changes with its host, whatever it is otherwise.
     fn add_sidecars(&mut self) {
         for name in self.companions.lasting() {
-            if let Some(part) =
-                self.parts.get_mut(&name).filter(|part| !part.changes || part.role == Role::OneShot)
+            if let Some(part) = self
+                .parts
+                .get_mut(&name)
+                .filter(|part| !part.changes || matches!(part.role, Role::OneShot | Role::Undeclared))
             {
                 *part = Part { role: Role::Sidecar, reason: Reason::JoinsNamespaces, changes: true };
             }
@@ -111,13 +107,20 @@ impl Scope {
 
     fn add_needs(&mut self, situation: &Situation<'_>) {
         for (name, dependency) in dependencies(situation, &self.companions) {
+            let reason = self.parts.get(&name).map_or(Reason::OtherCode, |part| part.reason);
             let action = if self.companions.dependencies.contains(&name) {
                 Action::Replace
-            } else if let Some((role, reason, action)) = roles::of_dependency(situation, &name, &dependency) {
-                self.parts.insert(name.clone(), Part { role, reason, changes: action != Action::Start });
+            } else if let Some((role, reason, action)) =
+                roles::of_dependency(situation, &name, &dependency, reason)
+            {
+                let changes = action != Action::Start
+                    || (role == Role::Undeclared && would_be_created(situation, &name));
+                self.parts.insert(name.clone(), Part { role, reason, changes });
                 action
             } else {
-                self.parts.entry(name.clone()).and_modify(|part| part.changes = false);
+                self.parts
+                    .entry(name.clone())
+                    .and_modify(|part| part.changes &= part.role == Role::Undeclared);
                 Action::Keep
             };
             self.needs.push(Need { name, dependency, action });
@@ -129,13 +132,6 @@ impl Scope {
         let created =
             self.parts.iter().filter(|(_, part)| part.changes || part.reason == Reason::NeededAndDown);
         created.map(|(name, _)| name)
-    }
-
-    pub(super) fn guesses(&self, situation: &Situation<'_>) -> Vec<(String, &'static str)> {
-        let guessed = self.parts.iter().filter(|(_, part)| matches!(part.reason, Reason::Guess(_)));
-        guessed
-            .map(|(name, _)| (name.clone(), situation.project.definition(name).worker_declaration()))
-            .collect()
     }
 
     pub(super) fn dependants(&self, situation: &Situation<'_>, order: Order) -> Vec<Dependant> {
@@ -170,68 +166,21 @@ impl Scope {
         };
         situation.other_services().filter_map(dependant).collect()
     }
-
-    /// Returns what the next release must know about the one-shots, because their containers may not show it.
-    pub(super) fn one_shots_record(
-        &self,
-        situation: &Situation<'_>,
-        version: &ServiceVersion,
-    ) -> Option<LastOneShots> {
-        let last = situation.snapshot.records.last_one_shots.as_ref();
-        let names = &self.companions.one_shots;
-        let mut record = match last {
-            // A repeated command may run fewer of them.
-            Some(last) if names.is_empty() || last.version == *version => last.clone(),
-            None if names.is_empty() => return None,
-            None => LastOneShots::new(version.clone()),
-            // One that this release keeps may be pruned afterwards.
-            Some(last) => {
-                LastOneShots { commands: last.commands.clone(), ..LastOneShots::new(version.clone()) }
-            }
-        };
-
-        record.retain(|name| self.parts.get(name).is_some_and(|part| part.role == Role::OneShot));
-        for name in names {
-            // After a release that has not succeeded, a running container no longer shows the failure.
-            let is_known =
-                last.is_some_and(|last| last.succeeded_ms.is_none() && last.had_failed.contains(name));
-            let containers = situation.snapshot.containers_of(name);
-            let had_failed = containers
-                .iter()
-                .any(|container| container.has_failed() || (is_known && container.is_active()));
-            record.insert(name, situation.project.definition(name).command_line(), had_failed);
-        }
-        Some(record)
-    }
 }
 
-/// A one-shot runs if `docker compose up` would replace it. It also does if its migration may be incomplete, or undone by a restored
-/// backup: it has failed, or an earlier attempt at the version has replaced it.
-fn runs_again(
-    situation: &Situation<'_>,
-    name: &str,
-    reason: Reason,
-    version: &ServiceVersion,
-    is_up_to_date: bool,
-) -> bool {
-    let is_listed = |names: &[String]| names.iter().any(|own| own == name);
-    let containers = situation.snapshot.containers_of(name);
-    let has_failed = containers.iter().any(|container| container.has_failed());
-    let last = situation.snapshot.records.last_one_shots.as_ref();
-    let has_run_for_version = last.is_some_and(|last| last.version == *version && is_listed(&last.names));
+/// Returns true if `docker compose up` would give a service a new container.
+fn would_be_created(situation: &Situation<'_>, name: &str) -> bool {
+    situation.snapshot.containers_of(name).is_empty() || situation.is_outdated(name)
+}
 
-    if situation.unfinished.is_some_and(|unfinished| is_listed(&unfinished.one_shots)) {
-        true
-    } else if is_up_to_date {
-        // Only its own repair is released, such as a higher memory limit.
-        has_failed
-            && situation.is_outdated(name)
-            && (has_run_for_version || reason == Reason::Guess(Guess::RanOutOfMemory))
-    } else {
-        let is_retry = has_run_for_version && !situation.existing.iter().any(|own| own.has_version(version));
-        let has_never_run = containers.iter().all(|container| !container.has_started());
-        has_failed || is_retry || has_never_run || situation.is_outdated(name)
-    }
+/// Returns true if a one-shot has run, or still runs, as the file describes it. An unfinished release continues with its own.
+fn has_succeeded(situation: &Situation<'_>, name: &str) -> bool {
+    let is_unfinished =
+        situation.unfinished.is_some_and(|record| record.one_shots.iter().any(|own| own == name));
+    let containers = situation.snapshot.containers_of(name);
+    !is_unfinished
+        && !would_be_created(situation, name)
+        && containers.iter().all(|container| container.has_started() && !container.has_failed())
 }
 
 /// Returns true if a service runs, and does not live in the namespaces of a container that may be replaced.

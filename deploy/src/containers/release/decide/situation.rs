@@ -6,7 +6,6 @@ use crate::Result;
 use crate::containers::labels::Labels;
 use crate::containers::release::plan::WayBack;
 use crate::containers::release::plan::role::Companions;
-use crate::containers::release::plan::step::{Action, Need};
 use crate::containers::release::project::definition::{Definition, Order};
 use crate::containers::release::project::graph::Project;
 use crate::containers::release::records::previous::UNKNOWN_VERSION;
@@ -64,6 +63,12 @@ impl<'a> Situation<'a> {
         })
     }
 
+    /// As [`Self::is_outdated`], but false if only a pull or build would tell.
+    pub(super) fn surely_differs(&self, name: &str) -> bool {
+        let containers = self.snapshot.containers_of(name);
+        self.is_outdated(name) && containers.iter().any(|container| container.freshness != Freshness::Current)
+    }
+
     /// Returns true if a service has containers, and Compose has confirmed that it would keep them.
     pub(super) fn is_current(&self, name: &str) -> bool {
         let containers = self.snapshot.containers_of(name);
@@ -96,16 +101,6 @@ impl<'a> Situation<'a> {
         names(&Vec::from_iter(
             self.snapshot.containers.iter().filter(|container| container.kind == Kind::Leftover),
         ))
-    }
-
-    /// Returns true if a version can reach something that outlasts its containers.
-    pub(super) fn has_data(&self, template: &Template, companions: &Companions, needs: &[Need]) -> bool {
-        let is_job = |need: &Need| need.dependency.is_job() || need.action == Action::Launch;
-        !template.writable.is_empty()
-            || needs.iter().any(is_job)
-            || self.definition.has_data(self.service)
-            || !companions.one_shots.is_empty()
-            || companions.sidecars.iter().any(|name| self.project.definition(name).has_data(self.service))
     }
 
     /// Prefers the `old` containers of the version that is stable, or was before the `target` won. `recorded` is the way back of an

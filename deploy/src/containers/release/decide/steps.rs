@@ -3,10 +3,10 @@
 use super::scope::Scope;
 use super::situation::{Generations, Situation};
 use crate::containers::release::plan::Change;
-use crate::containers::release::plan::role::{Companions, Reason};
-use crate::containers::release::plan::step::{Action, JOB_RESTARTS_MAX, Need, Step, Steps, guessed_jobs};
+use crate::containers::release::plan::role::{Companions, Part, Reason};
+use crate::containers::release::plan::step::{Action, JOB_RESTARTS_MAX, Need, Step, Steps, launched};
 use crate::containers::release::project::definition::Order;
-use crate::containers::release::snapshot::{Kind, names};
+use crate::containers::release::snapshot::{Instance, Kind, names};
 
 pub(super) fn of_release(
     situation: &Situation<'_>,
@@ -18,11 +18,11 @@ pub(super) fn of_release(
     let mut schedule = Schedule::new(situation, scope, change);
     schedule.steps.has_canary = has_canary;
     schedule.one_shots = pending_one_shots(situation, &scope.companions);
-    schedule.all_one_shots = schedule.one_shots.iter().map(|(name, _)| name.clone()).collect();
 
     // A migration may have changed although the service has not, so `docker compose up` runs the jobs each time.
     if change.needs_start || change.is_idle() {
         schedule.set_up();
+        schedule.steps.setup.extend(change.needs_start.then_some(Step::TestMounts));
         schedule.run_jobs();
     }
     match change.order {
@@ -33,6 +33,8 @@ pub(super) fn of_release(
             schedule.stop_first();
         }
         Order::StartFirst => {
+            schedule.steps.jobs.push(create_beside(change));
+
             // Compose runs the hooks only if it starts all containers of the service.
             let are_skipped = generations.old.iter().any(|old| old.status != "restarting");
             let have_run = generations.new.iter().any(|new| new.is_running());
@@ -50,7 +52,10 @@ pub(super) fn of_rollback(situation: &Situation<'_>, scope: &Scope, change: &Cha
     schedule.set_up();
     match change.order {
         Order::StopFirst => schedule.stop_first(),
-        Order::StartFirst => schedule.start_first(),
+        Order::StartFirst => {
+            schedule.steps.setup.push(create_beside(change));
+            schedule.start_first();
+        }
     }
     for step in schedule.steps.await_ready.iter_mut().chain(&mut schedule.steps.clean_up) {
         if let Step::BringAlong(names) | Step::Follow(names) = step {
@@ -59,9 +64,34 @@ pub(super) fn of_rollback(situation: &Situation<'_>, scope: &Scope, change: &Cha
     }
     if !change.is_idle() {
         schedule.steps.setup.push(Step::CountVisitors);
+        schedule.steps.clean_up.push(Step::RemoveJobs(ended_jobs(situation, scope)));
         schedule.steps.clean_up.push(Step::WatchVisitors);
     }
     schedule.finish()
+}
+
+fn create_beside(change: &Change) -> Step {
+    Step::CreateBeside(change.replicas.saturating_sub(change.new.len()))
+}
+
+/// Returns the containers of the jobs and one-shots that have the undone version's code, except those that hold volumes.
+fn ended_jobs(Situation { project, snapshot, service, .. }: &Situation<'_>, scope: &Scope) -> Vec<String> {
+    let has_run = |(name, part): &(&String, &Part)| {
+        let is_launched =
+            scope.needs.iter().any(|need| need.name == **name) && project.definition(name).restarts_never();
+        let is_lender = project.services.values().any(|other| other.borrows_volumes_of(name));
+        (part.reason == Reason::RanWithRelease || is_launched)
+            && project.share_code(name, service)
+            && !is_lender
+    };
+    // The rollback waits for a job, but not for a one-shot.
+    let is_job =
+        |name: &String| scope.needs.iter().any(|need| need.name == *name && need.dependency.is_job());
+    let is_removed = |own: &&Instance| {
+        (!own.is_active() || is_job(&own.service)) && own.template.anonymous_volumes.is_empty()
+    };
+    let containers = scope.parts.iter().filter(has_run).flat_map(|(name, _)| snapshot.containers_of(name));
+    names(&Vec::from_iter(containers.filter(is_removed)))
 }
 
 /// How far the released service has come.
@@ -109,8 +139,6 @@ struct Schedule<'a> {
     change: &'a Change,
     /// Those that no step starts yet.
     one_shots: Vec<(String, Moment)>,
-    /// All that this command starts.
-    all_one_shots: Vec<String>,
     steps: Steps,
 }
 
@@ -120,15 +148,7 @@ impl<'a> Schedule<'a> {
         Scope { companions, needs, .. }: &'a Scope,
         change: &'a Change,
     ) -> Self {
-        Self {
-            situation,
-            companions,
-            needs,
-            change,
-            one_shots: Vec::new(),
-            all_one_shots: Vec::new(),
-            steps: Steps::default(),
-        }
+        Self { situation, companions, needs, change, one_shots: Vec::new(), steps: Steps::default() }
     }
 
     fn set_up(&mut self) {
@@ -140,17 +160,6 @@ impl<'a> Schedule<'a> {
                     || (container.is_active() && container.restarts < JOB_RESTARTS_MAX))
         });
         self.steps.setup.push(Step::AwaitEarlierJobs(names(&Vec::from_iter(running))));
-
-        if self.change.order == Order::StartFirst {
-            self.steps
-                .setup
-                .push(Step::CreateBeside(self.change.replicas.saturating_sub(self.change.new.len())));
-        }
-        let created = self
-            .needs
-            .iter()
-            .filter(|need| matches!(need.action, Action::Start | Action::Run | Action::Launch));
-        self.steps.setup.push(Step::CreateDependencies(created.cloned().collect()));
     }
 
     fn run_jobs(&mut self) {
@@ -209,14 +218,12 @@ impl<'a> Schedule<'a> {
     }
 
     fn make_room(&self) -> Vec<Step> {
-        let Situation { request, service, .. } = self.situation;
+        let request = self.situation.request;
         let Companions { dependencies, sidecars, workers, .. } = self.companions;
         let migrates =
             self.steps.has_jobs() || self.one_shots.iter().any(|(_, moment)| *moment == Moment::BeforeStart);
-        let own = [(*service).to_owned()];
         if self.change.old.is_empty() {
-            let created = migrates.then(|| Step::CreateAhead([&own[..], &self.all_one_shots].concat()));
-            return self.change.replaces.then_some(Step::HoldRequests).into_iter().chain(created).collect();
+            return Vec::from_iter(self.change.replaces.then_some(Step::HoldRequests));
         }
 
         let drain = [Step::HoldRequests, Step::DrainOld, Step::StopCompanions(sidecars.clone())];
@@ -225,10 +232,7 @@ impl<'a> Schedule<'a> {
             return drain.into_iter().chain([Step::StopOld]).collect();
         }
 
-        // No request waits while the early ones are created.
-        let (early, late): (_, Vec<_>) =
-            workers.iter().chain(&self.all_one_shots).cloned().partition(|name| self.stands_alone(name));
-        let mut steps = vec![Step::StopWorkers(workers.clone()), Step::CreateAhead(early)];
+        let mut steps = vec![Step::StopWorkers(workers.clone())];
         steps.extend(drain);
         // Otherwise Compose stops them as it replaces them. That is the shortest gap for callers that bypass the gateways.
         steps.extend(migrates.then_some(Step::StopOld));
@@ -236,17 +240,8 @@ impl<'a> Schedule<'a> {
         // The requests in flight may have needed these. One that an earlier command has replaced may be migrating.
         let outdated =
             Vec::from_iter(dependencies.iter().filter(|name| !self.situation.is_current(name)).cloned());
-        steps.push(Step::StopCompanions(outdated.clone()));
-        steps.extend(migrates.then(|| Step::CreateAhead([&outdated, &own[..], sidecars, &late].concat())));
+        steps.push(Step::StopCompanions(outdated));
         steps
-    }
-
-    /// Returns true if a companion can be created before the service and the other companions.
-    fn stands_alone(&self, name: &str) -> bool {
-        let Situation { project, service, .. } = self.situation;
-        let changes = |other: &str| other == *service || self.companions.contains(other);
-        !project.definition(name).refers_to_containers()
-            && !project.dependencies_of(name).iter().any(|(needed, _)| changes(needed))
     }
 
     /// The new containers start beside the old ones, and the companions follow the winner.
@@ -254,12 +249,11 @@ impl<'a> Schedule<'a> {
         let Situation { request, snapshot, unfinished, .. } = self.situation;
         let Companions { dependencies, sidecars, workers, one_shots } = self.companions;
         // A canary that is judged before its migration has ended loses, and leaves the old version on the new schema.
-        let migrations = guessed_jobs(self.needs).filter(|_| self.change.needs_start).chain(one_shots);
+        let migrations = launched(self.needs).filter(|_| self.change.needs_start).chain(one_shots);
         let mut awaited = Vec::from_iter(migrations.filter(|_| self.steps.has_canary).cloned());
 
         let mut start = Vec::new();
         if self.change.needs_start {
-            self.steps.make_room.push(Step::CreateAhead(self.all_one_shots.clone()));
             start.push(self.start_one_shots(Moment::BeforeStart));
             let started =
                 awaited.extract_if(.., |name| self.one_shots.iter().all(|(pending, _)| pending != name));

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::host::Host;
+use super::model::Model;
 use super::service::{LOCAL_IMAGE, UP};
 use crate::Result;
-use crate::containers::release::request::ComposeFlags;
 
 pub(crate) struct DryRun {
     /// If not, the events are incomplete.
@@ -15,11 +15,11 @@ pub(crate) struct DryRun {
 
 impl DryRun {
     /// It takes the images as they are, because Compose 2.38 would really build them.
-    pub(crate) async fn of_up(host: &Host, project: &ComposeFlags, arguments: &[&str]) -> Result<Self> {
+    pub(crate) async fn of_up(host: &Host, model: &Model, arguments: &[&str]) -> Result<Self> {
         let command =
             [&["--dry-run", "--progress=plain", "--ansi=never"], UP, &["--no-start"], LOCAL_IMAGE, arguments]
                 .concat();
-        let (code, output) = host.exchange("capture", &project.command(&command), "").await?;
+        let (code, output) = host.exchange("capture", &model.command(&command), "").await?;
         Ok(Self { has_succeeded: code == "0", words: output.split_whitespace().map(str::to_owned).collect() })
     }
 

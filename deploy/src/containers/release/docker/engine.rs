@@ -129,18 +129,36 @@ impl Host {
         }
     }
 
-    /// Returns the body of the response, which is one line.
+    /// Makes the engine mount the volumes of a container that does not run. It does so to look for any file.
+    pub(crate) async fn mount_volumes(&self, container: &str) -> Result<()> {
+        let (status, body) =
+            self.send("GET", &format!("/containers/{container}/archive?path=/kenger/none"), None).await?;
+        match status.as_str() {
+            "404" => Ok(()),
+            _ => Err(CommandError::Other(
+                decode::<Value>(&body)?["message"].as_str().unwrap_or(&body).to_owned(),
+            )),
+        }
+    }
+
+    /// Returns the body of a successful response.
     async fn call(&self, method: &str, path: &str, body: Option<&Value>) -> Result<String> {
+        let (status, body) = self.send(method, path, body).await?;
+        match status.as_str() {
+            "200" | "201" => Ok(body),
+            _ => Err(CommandError::Other(format!("the engine rejects {path}: {body}"))),
+        }
+    }
+
+    /// Returns the status and the body, which is one line.
+    async fn send(&self, method: &str, path: &str, body: Option<&Value>) -> Result<(String, String)> {
         let body = body.map(Value::to_string).unwrap_or_default();
         let head =
             format!("Host: docker\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
         let request = format!("{method} {path} HTTP/1.0\r\n{head}\r\n\r\n{body}");
         let response = self.request("pipe", &["system", "dial-stdio"], &request).await?;
 
-        let body = response.lines().last().unwrap_or_default();
-        match response.split(' ').nth(1) {
-            Some("200" | "201") => Ok(body.to_owned()),
-            _ => Err(CommandError::Other(format!("the engine rejects {path}: {body}"))),
-        }
+        let status = response.split(' ').nth(1).unwrap_or_default();
+        Ok((status.to_owned(), response.lines().last().unwrap_or_default().to_owned()))
     }
 }

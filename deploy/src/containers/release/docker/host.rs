@@ -2,7 +2,8 @@
 //! files, variables and registry logins.
 //!
 //! A request is a line on standard output: a mode and the arguments, each after a [`SEPARATOR`]. The script prints all other lines.
-//! Its reply on standard input is the exit code and the output, each before a NUL.
+//! Its reply on standard input is the exit code and the output, each before a NUL. The mode `input` is followed by a line, which
+//! later commands get on their standard input.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, Read, Write, stdin, stdout};
@@ -10,10 +11,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::sync::CancellationToken;
 
-use crate::process::terminal::{remark, warn};
+use crate::process::terminal::remark;
 use crate::{CommandError, Result};
 
 /// Messages cannot contain it, because their control characters are escaped.
@@ -21,21 +23,27 @@ const SEPARATOR: &str = "\x1f";
 const REPLY_MAX_BYTES: u64 = 32 << 20;
 /// A look at containers runs `docker` twice.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const OLD_SCRIPT: &str = "the script kenger-release is older than Kenger's image; update it";
+/// The `KENGER_SCRIPT_VERSION` of the first script that has all the modes.
+const SCRIPT_VERSION_MIN: u32 = 3;
 
 pub(crate) struct Host {
     replies: Mutex<mpsc::Receiver<String>>,
     /// The script has ended.
     pub(crate) closed: CancellationToken,
-    /// That of release 0.7 lacks the modes `create`, `defer` and `snapshot`.
-    pub(crate) is_old_script: bool,
     is_deferring: AtomicBool,
     /// The topics of the warnings that the user has seen.
     warnings: Mutex<BTreeSet<String>>,
 }
 
 impl Host {
-    pub(crate) fn connect(script_version: u32) -> Self {
+    pub(crate) fn connect(script_version: u32) -> Result<Self> {
+        if script_version < SCRIPT_VERSION_MIN {
+            return Err(CommandError::Usage(
+                "the script kenger-release is older than Kenger's image; update your clone of Kenger"
+                    .to_owned(),
+            ));
+        }
+
         let (sender, replies) = mpsc::channel(2);
         let closed = CancellationToken::new();
         let guard = closed.clone().drop_guard();
@@ -44,21 +52,33 @@ impl Host {
             while read_field().is_some_and(|field| sender.blocking_send(field).is_ok()) {}
             drop(guard);
         });
-        Self {
+        Ok(Self {
             replies: Mutex::new(replies),
             closed,
-            is_old_script: script_version < 2,
             is_deferring: AtomicBool::new(false),
             warnings: Mutex::default(),
+        })
+    }
+
+    /// Sets the standard input of later commands. Unlike an argument or a file, it stays secret.
+    pub(crate) async fn set_input(&self, input: &Value) -> Result<()> {
+        self.request("input", &[], &format!("{input}\n")).await.map(drop)
+    }
+
+    /// Sets a variable of later commands, from `NAME=VALUE`.
+    pub(crate) async fn export(&self, assignment: &str) -> Result<()> {
+        // For the `%b` of `printf`.
+        let escaped = String::from_iter(assignment.bytes().map(|byte| format!("\\0{byte:03o}")));
+        match self.exchange("export", &[&escaped], "").await?.0.as_str() {
+            "0" => Ok(()),
+            _ => Err(CommandError::Other("the script cannot set a variable".to_owned())),
         }
     }
 
     /// From now on, neither Ctrl-C nor a lost terminal ends the command.
     pub(crate) async fn defer_signals(&self) -> Result<()> {
-        match self.is_deferring.swap(true, Ordering::Relaxed) {
-            true => {}
-            false if self.is_old_script => warn(&format!("do not interrupt this command: {OLD_SCRIPT}")),
-            false => drop(self.request("defer", &[], "").await?),
+        if !self.is_deferring.swap(true, Ordering::Relaxed) {
+            self.request("defer", &[], "").await?;
         }
         Ok(())
     }
@@ -73,11 +93,8 @@ impl Host {
     }
 
     /// Makes an image of a container's files, without its volumes. Returns the image's id. `filter` is a command of `docker` that
-    /// edits the archive. The script of release 0.8 ignores it.
+    /// edits the archive.
     pub(crate) async fn snapshot(&self, container: &str, filter: &[&str]) -> Result<String> {
-        if self.is_old_script {
-            return Err(CommandError::Other(OLD_SCRIPT.to_owned()));
-        }
         let failed =
             |_| CommandError::Other(format!("`docker export {container} | docker import -` has failed"));
         self.request("snapshot", &[&[container], filter].concat(), "").await.map_err(failed)
@@ -95,6 +112,17 @@ impl Host {
         let is_new = |line: &&str| topic_of_warning(line).is_none_or(|topic| seen.insert(topic.to_owned()));
         output.lines().filter(is_new).for_each(remark);
         check_exit(&code, arguments)
+    }
+
+    /// Returns the JSON that a command prints after its warnings, or fails with its output.
+    pub(crate) async fn compose_json(&self, arguments: &[&str]) -> Result<Value> {
+        let (code, output) = self.exchange("capture", arguments, "").await?;
+        match output.find("{\n").filter(|_| code == "0") {
+            Some(start) => decode(&output[start..]),
+            None => {
+                Err(CommandError::Other(format!("`docker {}` has failed: {output}", arguments.join(" "))))
+            }
+        }
     }
 
     /// Returns both outputs.

@@ -12,44 +12,16 @@ use crate::{CommandError, Result};
 
 /// `run` has no flag that only creates. The engine does not start a container whose user is unknown.
 const UNKNOWN_USER: &str = "--user=kenger-sample-never-starts";
+const REMOVE: &[&str] = &["rm", "--force", "--volumes"];
 
 /// Creates a container of the service, describes it, and removes it. Pulls or builds the image as `up` would. `all` are the project's
 /// containers. The description may have another user than the file.
 pub(crate) async fn take(service: &Service<'_>, all: &[Container]) -> Result<Container> {
-    match service.host.is_old_script && !service.definition.post_start.is_empty() {
-        true => from_replica(service).await,
-        false => from_one_off(service, all).await,
-    }
-}
-
-async fn from_one_off(service: &Service<'_>, all: &[Container]) -> Result<Container> {
-    let host = service.host;
-    let name = format!("{}-{}-kenger-sample", service.project.name, service.name);
-    let remove = ["rm", "--force", "--volumes", &name];
-    if all.iter().any(|container| container.name() == name) {
-        host.docker_unchecked(&remove).await?;
-    }
-
     let named = Vec::from_iter(named_volumes(service));
     let stand_ins = Vec::from_iter(named.iter().filter_map(|(volume, _)| stand_in(volume)));
-    let mut run = vec!["run", "--detach", "--no-deps", "--quiet-pull", UNKNOWN_USER, "--name", &name];
-    run.extend(stand_ins.iter().flat_map(|stand_in| ["--volume", stand_in]));
-    run.push(service.name);
-    let run = service.flags.command(&run);
-    let output = if service.definition.post_start.is_empty() {
-        host.docker_unchecked(&run).await?
-    } else {
-        // To run the hooks, Compose would wait for ever for the container to start.
-        host.docker_until_created(&name, &run).await?
-    };
-
-    let Some(mut sample) = host.inspect_existing::<Container>("container", &[&name]).await?.pop() else {
-        return Err(CommandError::RolloutFailed(format!(
-            "cannot create a container of {}:\n{output}",
-            service.name
-        )));
-    };
-    host.docker(&remove).await?;
+    let flags = Vec::from_iter(stand_ins.iter().flat_map(|stand_in| ["--volume", stand_in]));
+    let mut sample = create(service, all, &flags).await?;
+    service.host.docker(&[REMOVE, &[sample.name()]].concat()).await?;
 
     for (volume, source) in named {
         let is_stand_in = |mount: &&mut Mount| Path::new(&mount.destination) == Path::new(&volume.target);
@@ -59,6 +31,36 @@ async fn from_one_off(service: &Service<'_>, all: &[Container]) -> Result<Contai
         }
     }
     Ok(sample)
+}
+
+/// Creates a container of the service, lets the engine mount its volumes, and removes it.
+pub(crate) async fn try_mounts(service: &Service<'_>, all: &[Container]) -> Result<()> {
+    let container = create(service, all, &[]).await?;
+    let mounted = service.host.mount_volumes(container.id()).await;
+    service.host.docker(&[REMOVE, &[container.name()]].concat()).await?;
+    mounted
+}
+
+/// `flags` are those of `run`.
+async fn create(service: &Service<'_>, all: &[Container], flags: &[&str]) -> Result<Container> {
+    let host = service.host;
+    let name = format!("{}-{}-kenger-sample", service.project.name, service.name);
+    if all.iter().any(|container| container.name() == name) {
+        host.docker_unchecked(&[REMOVE, &[&name]].concat()).await?;
+    }
+
+    let run = ["run", "--detach", "--no-deps", "--quiet-pull", UNKNOWN_USER, "--name", &name];
+    let run = service.model.command(&[&run, flags, &[service.name]].concat());
+    let output = if service.definition.post_start.is_empty() {
+        host.docker_unchecked(&run).await?
+    } else {
+        // To run the hooks, Compose would wait for ever for the container to start.
+        host.docker_until_created(&name, &run).await?
+    };
+
+    host.inspect_existing("container", &[&name]).await?.pop().ok_or_else(|| {
+        CommandError::RolloutFailed(format!("cannot create a container of {}:\n{output}", service.name))
+    })
 }
 
 /// Returns the `--volume` that keeps the engine from filling an empty volume from the image, and from changing its owner.
@@ -81,11 +83,4 @@ fn named_volumes<'a>(service: &'a Service<'_>) -> impl Iterator<Item = (&'a Volu
         .iter()
         .filter(|volume| volume.kind == "volume" && !volume.target.contains(':'));
     volumes.filter_map(|volume| Some((volume, service.project.source_of(volume)?)))
-}
-
-/// For a script that cannot end `docker compose run`. It works for all services that release 0.7 has accepted.
-async fn from_replica(service: &Service<'_>) -> Result<Container> {
-    let sample = service.create_beside(&service.containers().await?, 1, &[]).await?.remove(0);
-    service.host.docker(&["rm", "--volumes", sample.id()]).await?;
-    Ok(sample)
 }

@@ -1,11 +1,13 @@
 //! The containers of one Compose service, and the commands that change them. None of these removes a volume.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use kenger_types::ServiceVersion;
 
 use super::dry_run::DryRun;
-use super::host::{Host, unreadable};
+use super::host::Host;
+use super::model::{Draft, Model};
 use crate::containers::container::{Container, Image};
 use crate::containers::labels::Labels;
 use crate::containers::release::project::definition::Definition;
@@ -26,7 +28,9 @@ pub(crate) const LOCAL_IMAGE: &[&str] = &["--no-build", "--pull=never"];
 #[derive(Clone)]
 pub(crate) struct Service<'a> {
     pub(crate) host: &'a Host,
+    /// For the commands that the operator is advised to run.
     pub(crate) flags: &'a ComposeFlags,
+    pub(crate) model: Arc<Model>,
     /// With the services that `docker compose up` would start, and those of other profiles that run.
     pub(crate) project: Project,
     pub(crate) name: &'a str,
@@ -36,51 +40,24 @@ pub(crate) struct Service<'a> {
 }
 
 impl<'a> Service<'a> {
-    pub(crate) async fn read(host: &'a Host, flags: &'a ComposeFlags, name: &'a str) -> Result<Self> {
-        // Naming the service enables its profile, but leaves out its dependants.
-        let json = host.docker(&flags.command(&["config", "--format=json", name])).await;
-        let json = json.map_err(|error| CommandError::Usage(error.describe().0))?;
-        let project = Project::parse(&json).map_err(|error| unreadable(&error))?;
+    /// Reads the file. `unfinished` takes the project's name, and returns the services that an unfinished release may have stopped.
+    pub(crate) async fn read(
+        host: &'a Host,
+        flags: &'a ComposeFlags,
+        name: &'a str,
+        unfinished: impl FnOnce(&str) -> Result<Vec<String>>,
+    ) -> Result<Self> {
+        let mut draft = Draft::read(host, flags, name).await?;
+        let filters = [filter("project", draft.project_name()), filter("oneoff", "False")];
+        let format = r#"--format={{.Label "com.docker.compose.service"}}"#;
+        let running = host.docker(&["ps", "--filter", &filters[0], "--filter", &filters[1], format]).await?;
+        let stopped = unfinished(draft.project_name())?;
+        draft.include(running.lines().map(str::to_owned).chain(stopped).collect()).await;
+
+        let (model, project) = draft.resolve().await?;
         let is_old_compose = is_old_compose(&host.docker(&["compose", "version", "--short"]).await?);
-
-        let mut service =
-            Self { host, flags, definition: project.definition(name), project, name, is_old_compose };
-        service.project.merge(service.read_project(&[]).await);
-        Ok(service)
-    }
-
-    /// Reads those of the services that only a profile enables.
-    pub(crate) async fn include(&mut self, names: BTreeSet<String>) {
-        for name in names {
-            if !self.project.services.contains_key(&name) {
-                let mut more = self.read_project(&[&name]).await;
-                more.services.values_mut().for_each(|own| own.is_inactive = !own.profiles.is_empty());
-                self.project.merge(more);
-            }
-        }
-    }
-
-    /// Returns the names of the file's other services, which only a profile enables.
-    pub(crate) async fn inactive_services(&self) -> Vec<String> {
-        let command = self.flags.command(&["--profile=*", "config", "--services"]);
-        let output = self.host.docker_quietly(&command).await.unwrap_or_default();
-        // The other lines are warnings.
-        let names = output.lines().filter(|line| !line.is_empty() && !line.contains(' '));
-        names.filter(|name| !self.project.services.contains_key(*name)).map(str::to_owned).collect()
-    }
-
-    /// A service that Compose cannot read, for example without its `env_file`, does not prevent this one's release.
-    pub(crate) async fn read_project(&self, names: &[&str]) -> Project {
-        let command = self.flags.command(&[&["config", "--format=json"], names].concat());
-        let output = self.host.docker_quietly(&command).await.unwrap_or_default();
-        // Warnings precede it.
-        output.find("{\n").and_then(|start| Project::parse(&output[start..]).ok()).unwrap_or_default()
-    }
-
-    /// Returns true if the file no longer says the same about one of the services, or cannot be read.
-    pub(crate) async fn is_edited(&self, names: &[&str]) -> bool {
-        let now = self.read_project(names).await;
-        names.iter().any(|name| now.models.get(*name) != self.project.models.get(*name))
+        let definition = project.definition(name);
+        Ok(Self { host, flags, model: Arc::new(model), project, name, definition, is_old_compose })
     }
 
     /// Returns another service of the project.
@@ -185,7 +162,7 @@ impl<'a> Service<'a> {
     pub(crate) async fn dry_run(&self, scales: &[(&str, usize)], flags: &[&str]) -> Result<DryRun> {
         let services = at_scale(scales);
         let arguments = flags.iter().copied().chain(services.iter().map(String::as_str));
-        DryRun::of_up(self.host, self.flags, &Vec::from_iter(arguments)).await
+        DryRun::of_up(self.host, &self.model, &Vec::from_iter(arguments)).await
     }
 
     /// Returns true if Compose may recreate an unchanged service because the same command names its dependencies.
@@ -209,24 +186,19 @@ impl<'a> Service<'a> {
     }
 
     async fn would_disturb_others(&self, service: &str, flags: &[&str]) -> Result<bool> {
-        let plan = DryRun::of_up(self.host, self.flags, &[flags, &[service]].concat()).await?;
+        let plan = DryRun::of_up(self.host, &self.model, &[flags, &[service]].concat()).await?;
         let own = self.containers_of(service).await?;
         let mut disturbed = plan.containers(&["Recreate", "Stopping", "Removing"]);
         Ok(!plan.has_succeeded || disturbed.any(|name| own.iter().all(|container| container.name() != name)))
     }
 
-    /// Creates `count` containers beside the `existing` ones, and returns them. `flags` are those of `up`.
-    pub(crate) async fn create_beside(
-        &self,
-        existing: &[Container],
-        count: usize,
-        flags: &[&str],
-    ) -> Result<Vec<Container>> {
+    /// Creates `count` containers beside the `existing` ones, and returns them.
+    pub(crate) async fn create_beside(&self, existing: &[Container], count: usize) -> Result<Vec<Container>> {
         let not_created = |cause: &str| {
             CommandError::RolloutFailed(format!("cannot create a container of {}: {cause}", self.name))
         };
         let scale = scale(self.name, existing.len() + count);
-        let flags = [&["--no-recreate", &scale], flags].concat();
+        let flags = [&["--no-recreate", &scale], LOCAL_IMAGE].concat();
         self.create_containers(self.name, &flags).await.map_err(|error| not_created(&error.describe().0))?;
 
         let mut created = self.containers().await?;
@@ -264,7 +236,7 @@ impl<'a> Service<'a> {
     }
 
     pub(crate) async fn compose(&self, arguments: &[&str]) -> Result<()> {
-        self.host.compose(&self.flags.command(arguments)).await
+        self.host.compose(&self.model.command(arguments)).await
     }
 
     /// Runs a command such as `docker stop`.
@@ -274,6 +246,17 @@ impl<'a> Service<'a> {
             self.host.docker(&Vec::from_iter([command].into_iter().chain(ids))).await?;
         }
         Ok(())
+    }
+
+    /// Stops containers so that no reboot starts them, as it would with `restart: always` or `on-failure`.
+    pub(crate) async fn stop_for_good(&self, containers: &[Container]) -> Result<()> {
+        let returning = containers.iter().filter(|container| container.returns_after_reboot());
+        let ids = Vec::from_iter(returning.map(Container::id));
+        if !ids.is_empty() {
+            // If an operator starts one again, it still recovers from a crash.
+            self.host.docker(&[&["update", "--restart=unless-stopped"], ids.as_slice()].concat()).await?;
+        }
+        self.apply("stop", containers).await
     }
 
     /// Stops and removes those of the containers that still exist.

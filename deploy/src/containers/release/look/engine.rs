@@ -1,7 +1,7 @@
 //! Reads the project's containers and images.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use kenger_types::Node;
 
@@ -23,13 +23,8 @@ pub(super) struct Inventory {
 }
 
 impl Inventory {
-    /// Also adds the services of inactive profiles to the project, if they run or an unfinished release has stopped them.
-    pub(super) async fn read(service: &mut Service<'_>, records: &Records) -> Result<Self> {
+    pub(super) async fn read(service: &Service<'_>, records: &Records) -> Result<Self> {
         let containers = service.containers_of_project().await?;
-        let running = containers.iter().filter(|container| container.is_replica() && container.is_active());
-        let running = running.map(|container| container.service().to_owned());
-        service.include(running.chain(records.companions()).collect()).await;
-
         let project = &service.project;
         let names = BTreeSet::from_iter(project.with_containers().map(|(name, _)| project.image_of(name)));
         let named = service.host.images_by_name(&names).await?;
@@ -75,12 +70,7 @@ impl Inventory {
     }
 
     /// `nodes` are those of the released service's namespace.
-    pub(super) fn instances(
-        &self,
-        service: &Service<'_>,
-        nodes: &[Node],
-        records: &Records,
-    ) -> Vec<Instance> {
+    pub(super) fn instances(&self, service: &Service<'_>, nodes: &[Node]) -> Vec<Instance> {
         let own = self.replicas_of(service.name);
         let kind = |container: &Container| match container.service() == service.name {
             true if container.compose_label("hook") == Some("pre_start") => Some(Kind::Hook),
@@ -89,10 +79,7 @@ impl Inventory {
         };
         let instance = |container| {
             let node = nodes.iter().find(|node| is_node_of(node, container));
-            Some(Instance {
-                is_rerun: is_rerun(container, records),
-                ..self.instance(service, container, kind(container)?, node)
-            })
+            Some(self.instance(service, container, kind(container)?, node))
         };
         self.containers.iter().filter_map(instance).collect()
     }
@@ -108,7 +95,6 @@ impl Inventory {
         if let Some(node) = node {
             template.version = node.metadata.version().unwrap_or_default().parse().ok();
         }
-        let run = container.time_since_start().filter(|_| container.is_running());
         let created = container.created_at().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
 
         Instance {
@@ -120,7 +106,6 @@ impl Inventory {
             oom_killed: container.state.oom_killed,
             restarts: container.restart_count,
             restarts_always: container.host_config.restart_policy.is_permanent(),
-            run_minutes: run.unwrap_or_default().as_secs() / 60,
             created_ms: created.unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX),
             stop_seconds: container.stop_timeout().as_secs(),
             hash: container.compose_label("config-hash").unwrap_or_default().to_owned(),
@@ -146,14 +131,4 @@ impl Inventory {
             writable: container.mounts.iter().filter(|mount| mount.is_writable_data()).map(path).collect(),
         }
     }
-}
-
-fn is_rerun(container: &Container, records: &Records) -> bool {
-    let last = records
-        .last_one_shots
-        .get()
-        .as_ref()
-        .filter(|last| last.names.iter().any(|name| name == container.service()));
-    let succeeded = last.and_then(|last| last.succeeded_ms).map(|ms| UNIX_EPOCH + Duration::from_millis(ms));
-    succeeded.is_some() && container.started_at() > succeeded
 }

@@ -14,11 +14,9 @@ pub(super) fn read(service: &Service<'_>, records: &Records, inventory: &Invento
         previous: records.previous.get().as_ref().map(compare).transpose()?,
         unfinished: unfinished.map(|unfinished| compare(&unfinished.previous)).transpose()?,
         unfinished_image: unfinished.map(|unfinished| unfinished.image.clone()).unwrap_or_default(),
-        unfinished_jobs: unfinished.map(|unfinished| unfinished.guessed_jobs.clone()).unwrap_or_default(),
         failed: *records.failed.get(),
         undone: records.undone.get().clone(),
         advised: *records.advised.get(),
-        last_one_shots: records.last_one_shots.get().clone(),
     })
 }
 

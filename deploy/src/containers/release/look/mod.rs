@@ -26,14 +26,14 @@ const RECORDING: &str = "KENGER_TEST_SNAPSHOTS";
 
 /// `taken` is the sample, if this command has one already.
 pub(super) async fn look(
-    session: &mut Session<'_>,
+    session: &Session<'_>,
     records: &Records,
     taken: Option<Container>,
 ) -> Result<Observation> {
     // Without a registry, a command fails here, before anything changes.
     eventually(CONTACT_TIMEOUT, async || session.registry.read().await).await?;
-    let mut inventory = Inventory::read(&mut session.service, records).await?;
     let service = &session.service;
+    let mut inventory = Inventory::read(service, records).await?;
 
     let mut forecast = Forecast::default();
     let mut sample = Sample::default();
@@ -42,7 +42,7 @@ pub(super) async fn look(
     let mut namesakes = BTreeMap::new();
     if !session.request.rollback {
         namesakes = namesakes::find(session, &inventory).await?;
-        inactive = service.inactive_services().await;
+        inactive.clone_from(&service.model.unread);
         forecast = Forecast::ask(service, &inventory).await?;
         if taken.is_none() {
             inventory.forget_tags_that_may_move(service);
@@ -51,7 +51,7 @@ pub(super) async fn look(
     }
 
     let (nodes, other_nodes) = session.partition_nodes(&inventory.replicas_of(service.name)).await?;
-    let mut containers = inventory.instances(service, &[nodes, other_nodes.clone()].concat(), records);
+    let mut containers = inventory.instances(service, &[nodes, other_nodes.clone()].concat());
     for container in &mut containers {
         container.freshness = forecast.freshness_of(container);
     }

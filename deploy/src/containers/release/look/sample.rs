@@ -1,7 +1,5 @@
 //! Describes the containers that the file asks for: by a [`sample`] if that leaves nothing behind, and otherwise by an estimate.
 
-use std::path::Path;
-
 use super::compose::Forecast;
 use super::engine::Inventory;
 use crate::containers::container::Container;
@@ -77,9 +75,7 @@ fn find_lack(service: &Service<'_>, inventory: &Inventory, forecast: &Forecast) 
     let named = volumes.filter(|volume| volume.kind == "volume");
     let mut sources =
         service.definition.volumes.iter().chain(named).filter_map(|volume| project.source_of(volume));
-    let new = sources.find(|source| {
-        !mounts().any(|mount| mount.name == *source || Path::new(&mount.source) == Path::new(source))
-    });
+    let new = sources.find(|source| !mounts().any(|mount| mount.has_source(source)));
     new.map(|source| Lack::Mount(source.to_owned()))
 }
 

@@ -2,16 +2,15 @@
 
 pub(super) mod role;
 pub(super) mod step;
-mod text;
+pub(super) mod text;
 
 use std::collections::BTreeMap;
 
 use kenger_types::{NamespaceName, ServiceVersion};
 
-use self::role::{Companions, Part};
+use self::role::{Companions, Part, Role};
 use self::step::Steps;
 use super::project::definition::Order;
-use super::records::LastOneShots;
 use crate::driver::Options;
 
 pub(super) const DATA_WARNING: &str = "Data may have changed, and going back does not undo that.";
@@ -37,8 +36,6 @@ pub(super) struct Plan {
     pub(super) change: Change,
     /// The other services, by their names.
     pub(super) parts: BTreeMap<String, Part>,
-    /// The services whose role is a guess, each with the line that would make it a worker.
-    pub(super) guesses: Vec<(String, &'static str)>,
     pub(super) companions: Companions,
     pub(super) dependants: Vec<Dependant>,
     pub(super) preparation: Preparation,
@@ -46,11 +43,7 @@ pub(super) struct Plan {
     pub(super) options: Options,
     /// The command tests what no rollout will: the companions, and after stopping first, the policy's checks and the visitors.
     pub(super) judges: bool,
-    /// The new version can reach something that outlasts its containers.
-    pub(super) has_data: bool,
-    /// A job or a `pre_start` hook runs, whose failure ends the release.
-    pub(super) may_fail_in_migration: bool,
-    pub(super) caution: Caution,
+    pub(super) reaction: Reaction,
     pub(super) way_back: WayBack,
     pub(super) bookkeeping: Bookkeeping,
     pub(super) notes: Vec<Note>,
@@ -58,6 +51,18 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// Returns the service itself, and the others that get new containers or another run.
+    pub(super) fn created(&self) -> impl Iterator<Item = &String> {
+        let others = self.parts.iter().filter(|(_, part)| part.changes).map(|(name, _)| name);
+        [&self.change.service].into_iter().chain(others)
+    }
+
+    /// Returns those that run, also as a dependency.
+    pub(super) fn one_shots(&self) -> Vec<String> {
+        let own = self.parts.iter().filter(|(_, part)| part.changes && part.role == Role::OneShot);
+        own.map(|(name, _)| name.clone()).collect()
+    }
+
     /// Returns the services that the way back restores after the service and its sidecars.
     pub(super) fn returning_workers(&self) -> Vec<String> {
         match &self.way_back {
@@ -140,29 +145,20 @@ pub(super) struct Preparation {
     /// The other service whose `pull_policy` renews the image of the released one.
     pub(super) maker: Option<String>,
     pub(super) needs_sample: bool,
-    /// The other services whose images are missing.
+    /// The other services whose images are missing, or are renewed by their `pull_policy`.
     pub(super) fetches: Vec<String>,
+    /// Those of them without which the version can start.
+    pub(super) optional: Vec<String>,
 }
 
-/// What a failure puts at risk.
+/// What a failure leads to, once a job or the version has run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Caution {
-    /// The service has no data.
-    None,
-    /// It has a writable mount, a job, a hook or a dependency.
-    Data,
-    /// The file says `failure_action: pause`.
+pub(super) enum Reaction {
     Pause,
-}
-
-impl Caution {
-    pub(super) fn of(has_data: bool, pauses_on_failure: bool) -> Self {
-        match has_data {
-            _ if pauses_on_failure => Self::Pause,
-            true => Self::Data,
-            false => Self::None,
-        }
-    }
+    /// The file says `failure_action: rollback`.
+    DeclaredReturn,
+    /// What returns is no older code, as after a failed restart or rollback.
+    Return,
 }
 
 /// What returns if the version fails.
@@ -190,8 +186,6 @@ pub(super) struct Bookkeeping {
     pub(super) forgets_failure: bool,
     pub(super) undone: Option<ServiceVersion>,
     pub(super) advised: Option<Order>,
-    pub(super) one_shots: Option<LastOneShots>,
-    pub(super) guessed_jobs: Vec<String>,
 }
 
 #[derive(Clone)]

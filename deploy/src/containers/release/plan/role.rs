@@ -21,6 +21,8 @@ pub(crate) enum Role {
     /// It lives in the kernel namespaces of a service that changes, and may be the server itself.
     Sidecar,
     LeftAlone,
+    /// It has the service's code. A release that would change it is rejected.
+    Undeclared,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,6 +30,8 @@ pub(crate) enum Reason {
     AwaitedToComplete,
     AwaitedToBeHealthy,
     RestartsAlways,
+    RestartsNever,
+    Undeclared,
     InactiveProfile,
     JoinsNamespaces,
     Labelled,
@@ -35,9 +39,9 @@ pub(crate) enum Reason {
     PublishesPort,
     NeededByOldVersion,
     NeededAndDown,
-    /// A declared worker or job that an operator has stopped.
+    /// A worker that an operator has stopped.
     Stopped,
-    /// A declared worker that an edit has added.
+    /// A worker that an edit has added.
     NeverCreated,
     ChangedWithRelease,
     NotInRelease,
@@ -45,23 +49,6 @@ pub(crate) enum Reason {
     RunsTarget,
     Unrestorable,
     RanWithRelease,
-    Guess(Guess),
-}
-
-/// What a container suggests, where the file declares no role.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Guess {
-    Runs,
-    HasRecovered,
-    HasExited,
-    HasFailed,
-    RanOutOfMemory,
-    WasOneShot,
-    WasRemoved,
-    WasStopped,
-    HasNoContainer,
-    IsNeededAndDown,
-    WasLaunched,
 }
 
 /// The services that belong to the version, and so change with it. In each list, a service comes after those that it depends on, or

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::containers::release::project::definition::Dependency;
 
-/// How long one command waits for one-shots, in all. A worker that had stopped can look like one, and then never ends.
+/// How long one command waits for one-shots, in all. Unlike a job, one may never end.
 pub(crate) const ONE_SHOTS_WAIT_MAX: Duration = Duration::from_secs(300);
 /// With `restart: on-failure`, a broken job would be retried for ever. The engine's backoff makes this nearly a minute.
 pub(crate) const JOB_RESTARTS_MAX: u64 = 10;
@@ -37,19 +37,9 @@ impl Steps {
         })
     }
 
-    /// Returns the companions that get the version only once it is ready.
-    pub(crate) fn late_companions(&self) -> Vec<String> {
-        let later = self.await_ready.iter().skip_while(|step| !matches!(step, Step::AwaitReady));
-        let names = later.chain(&self.clean_up).flat_map(|step| match step {
-            Step::BringAlong(names) | Step::Follow(names) => names.as_slice(),
-            _ => &[],
-        });
-        names.cloned().collect()
-    }
-
     /// Returns true if another service runs or starts before the released one.
     pub(crate) fn has_jobs(&self) -> bool {
-        self.jobs.iter().any(|step| !matches!(step, Step::AwaitDependency(_)))
+        self.jobs.iter().any(|step| !matches!(step, Step::AwaitDependency(_) | Step::CreateBeside(_)))
     }
 }
 
@@ -58,10 +48,7 @@ impl Steps {
 pub(crate) enum Step {
     /// With the containers of the jobs and hooks that an interrupted command has left running.
     AwaitEarlierJobs(Vec<String>),
-    /// Creates this many new containers beside the old ones.
-    CreateBeside(usize),
-    /// Pulls or builds their images too, while the old version still serves.
-    CreateDependencies(Vec<Need>),
+    TestMounts,
     /// Notes the requests that the version has had before this command.
     CountVisitors,
 
@@ -71,12 +58,12 @@ pub(crate) enum Step {
     DrainOld,
     StopOld,
     StopCompanions(Vec<String>),
-    /// Replaces their containers, and starts none. They then get the planned version, whatever is edited during the jobs.
-    CreateAhead(Vec<String>),
 
     StartDependency(Need),
     AwaitDependency(Need),
     RestoreDependencies(Vec<String>),
+    /// Creates this many new containers beside the old ones.
+    CreateBeside(usize),
     /// Runs the `pre_start` hooks where Compose would skip them.
     RunHooks,
     StartOneShots(Vec<String>),
@@ -98,6 +85,8 @@ pub(crate) enum Step {
     Follow(Vec<String>),
     RemoveOld,
     WatchCompanions(Vec<String>),
+    /// With the ended containers of the undone version's jobs, which `docker compose restart` would run again.
+    RemoveJobs(Vec<String>),
     /// Reports the errors that visitors get after a rollback.
     WatchVisitors,
 }
@@ -109,14 +98,13 @@ impl Step {
             Self::AwaitEarlierJobs(names)
             | Self::StopWorkers(names)
             | Self::StopCompanions(names)
-            | Self::CreateAhead(names)
+            | Self::RemoveJobs(names)
             | Self::RestoreDependencies(names)
             | Self::StartOneShots(names)
             | Self::AwaitOneShots(names)
             | Self::BringAlong(names)
             | Self::Follow(names)
             | Self::WatchCompanions(names) => names.is_empty(),
-            Self::CreateDependencies(needs) => needs.is_empty(),
             Self::CreateBeside(count) => *count == 0,
             _ => false,
         }
@@ -131,7 +119,8 @@ pub(crate) struct Need {
     pub(crate) action: Action,
 }
 
-pub(crate) fn guessed_jobs(needs: &[Need]) -> impl Iterator<Item = &String> {
+/// Returns the one-shots among them.
+pub(crate) fn launched(needs: &[Need]) -> impl Iterator<Item = &String> {
     needs.iter().filter(|need| need.action == Action::Launch).map(|need| &need.name)
 }
 
@@ -143,7 +132,7 @@ pub(crate) enum Action {
     Start,
     /// Recreates and starts a job, or a stopped worker.
     Run,
-    /// The same for a job that is a guess. It may never end, so it is awaited only as a one-shot is.
+    /// The same for a one-shot, which is not awaited as a job is.
     Launch,
     /// For a companion.
     Replace,

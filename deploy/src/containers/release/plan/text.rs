@@ -1,8 +1,8 @@
 //! A plan as users read it.
 
-use super::role::{Guess, Part, Reason, Role};
+use super::role::{Part, Reason, Role};
 use super::step::{Action, Need, ONE_SHOTS_WAIT_MAX, Step};
-use super::{Caution, Change, Decision, Dependant, Goal, Note, Plan, WayBack};
+use super::{Change, Decision, Dependant, Goal, Note, Plan, Reaction, WayBack};
 use crate::containers::release::project::definition::Order;
 
 impl Decision {
@@ -10,8 +10,7 @@ impl Decision {
         match self {
             Self::Nothing(reason) => vec![Note::Plain(reason.clone())],
             Self::Act(plan) => {
-                let lines =
-                    [vec![plan.headline()], plan.services(), plan.declarations(), plan.steps()].concat();
+                let lines = [vec![plan.headline()], plan.services(), plan.steps()].concat();
                 let lines = lines.into_iter().chain(plan.way_back());
                 lines.map(Note::Plain).chain(plan.notes.iter().cloned()).collect()
             }
@@ -36,31 +35,9 @@ impl Plan {
     }
 
     fn services(&self) -> Vec<String> {
-        let rows = self.parts.iter().map(|(name, part)| [name.clone(), role(*part), reason(part.reason)]);
+        let rows =
+            self.parts.iter().map(|(name, part)| [name.clone(), role(*part), reason(part.reason).to_owned()]);
         section("Other services:", table(&Vec::from_iter(rows)))
-    }
-
-    /// Returns the lines of a Compose file that would take the place of the guesses.
-    fn declarations(&self) -> Vec<String> {
-        let name = match self.guesses.as_slice() {
-            [] => return Vec::new(),
-            [(only, _)] => only,
-            _ => "NAME",
-        };
-        let awaited = format!("depends_on: {{{name}: {{condition: service_completed_successfully}}}}");
-
-        let mut rows = vec![("job", self.change.service.as_str(), awaited.as_str())];
-        match self.guesses.iter().all(|(_, line)| *line == self.guesses[0].1) {
-            true => rows.push(("worker", name, self.guesses[0].1)),
-            false => rows.extend(self.guesses.iter().map(|(name, line)| ("worker", name.as_str(), *line))),
-        }
-        rows.push(("left alone", name, "profiles: [manual]"));
-
-        let row = |(role, service, line): (&str, &str, &str)| {
-            [role.to_owned(), format!("in {service}"), line.to_owned()]
-        };
-        let rows = Vec::from_iter(rows.into_iter().map(row));
-        section("One line in the file settles a guess:", table(&rows))
     }
 
     fn steps(&self) -> Vec<String> {
@@ -84,11 +61,7 @@ impl Plan {
         let update = if matches!(self.goal, Goal::Rollback(_)) { "restore" } else { "update" };
 
         Some(match step {
-            Step::CreateBeside(_)
-            | Step::CreateDependencies(_)
-            | Step::CreateAhead(_)
-            | Step::CountVisitors
-            | Step::ExposeCanary => {
+            Step::CreateBeside(_) | Step::TestMounts | Step::CountVisitors | Step::ExposeCanary => {
                 return None;
             }
             Step::AwaitEarlierJobs(names) => format!("let {} end", names.join(", ")),
@@ -145,6 +118,7 @@ impl Plan {
             Step::RemoveOld if old.is_empty() => return None,
             Step::RemoveOld => format!("drain and remove {old}"),
             Step::WatchCompanions(names) => format!("watch {} for crashes", names.join(", ")),
+            Step::RemoveJobs(names) => format!("remove {}", names.join(", ")),
             Step::WatchVisitors => "report the errors that visitors get".to_owned(),
         })
     }
@@ -159,25 +133,18 @@ impl Plan {
         let (WayBack::Recorded { version, .. } | WayBack::Containers { version, .. }) = &self.way_back else {
             return None;
         };
-        Some(match (self.change.order, self.caution) {
+        Some(match (self.change.order, self.reaction) {
             (Order::StartFirst, _) => format!("If it fails, {version} keeps serving"),
-            (Order::StopFirst, Caution::None) => format!("If it fails, {version} returns"),
-            (Order::StopFirst, Caution::Data) if matches!(self.goal, Goal::Rollback(_)) => {
-                format!("If it exits, {version} returns on the same data. After another failure, you decide")
-            }
-            (Order::StopFirst, Caution::Data) => {
-                let (cause, data) = match self.may_fail_in_migration {
-                    true => ("exits, or a job or hook fails", "the same data, even if that is half migrated"),
-                    false => ("exits", "the same data"),
-                };
+            (Order::StopFirst, Reaction::Return) => format!("If it fails, {version} returns"),
+            (Order::StopFirst, Reaction::DeclaredReturn) => {
                 format!(
-                    "If it {cause}, {version} returns on {data}. To prevent that, set \
-                     `deploy: {{update_config: {{failure_action: pause}}}}`. After another failure, you decide"
+                    "If it fails, {version} returns on the same data, because the file says `failure_action: rollback`"
                 )
             }
-            (Order::StopFirst, Caution::Pause) => {
-                format!("If it fails, you decide whether {version} returns")
-            }
+            (Order::StopFirst, Reaction::Pause) => format!(
+                "If it fails after it or a job has run, {version} stays stopped until you decide. If it is safe on the new data, let it return \
+                 with `deploy: {{update_config: {{failure_action: rollback}}}}`"
+            ),
         })
     }
 }
@@ -189,16 +156,18 @@ fn role(part: Part) -> String {
         Role::Worker => "worker",
         Role::Dependency => "dependency",
         Role::Sidecar => "sidecar",
-        Role::LeftAlone => return "left alone".to_owned(),
+        Role::LeftAlone | Role::Undeclared => return "left alone".to_owned(),
     };
     if part.changes { role.to_owned() } else { format!("{role}, kept") }
 }
 
-fn reason(reason: Reason) -> String {
-    let text = match reason {
+fn reason(reason: Reason) -> &'static str {
+    match reason {
         Reason::AwaitedToComplete => "it is awaited with service_completed_successfully",
         Reason::AwaitedToBeHealthy => "it is awaited with service_healthy",
         Reason::RestartsAlways => "its restart policy keeps it up",
+        Reason::RestartsNever => "its restart policy is no",
+        Reason::Undeclared => "it has no declared role, so it must not change",
         Reason::InactiveProfile => "its profile is inactive",
         Reason::JoinsNamespaces => "it shares the network, processes or IPC of its host",
         Reason::Labelled => "it has its own release",
@@ -213,24 +182,6 @@ fn reason(reason: Reason) -> String {
         Reason::RunsTarget => "it runs that version already",
         Reason::Unrestorable => "its record, its image or a copied file is missing",
         Reason::RanWithRelease => "a rollback runs no job or one-shot",
-        Reason::Guess(guess) => return format!("a guess: {}", evidence(guess)),
-    };
-    text.to_owned()
-}
-
-fn evidence(guess: Guess) -> &'static str {
-    match guess {
-        Guess::Runs => "it runs",
-        Guess::HasRecovered => "it had failed, and runs since the last release",
-        Guess::HasExited => "it has exited",
-        Guess::HasFailed => "it has failed",
-        Guess::RanOutOfMemory => "it was killed for lack of memory",
-        Guess::WasOneShot => "the last release has started it as a one-shot",
-        Guess::WasRemoved => "its container is gone, but a release has run it",
-        Guess::WasStopped => "it was stopped",
-        Guess::HasNoContainer => "it has no container",
-        Guess::IsNeededAndDown => "it is in a depends_on, and does not run",
-        Guess::WasLaunched => "the unfinished release has started it as one",
     }
 }
 
@@ -241,7 +192,7 @@ fn section(heading: &str, mut lines: Vec<String>) -> Vec<String> {
     lines
 }
 
-fn table(rows: &[[String; 3]]) -> Vec<String> {
+pub(crate) fn table(rows: &[[String; 3]]) -> Vec<String> {
     let [left, middle] =
         [0, 1].map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or_default());
     rows.iter().map(|[first, second, third]| format!("  {first:left$}  {second:middle$}  {third}")).collect()

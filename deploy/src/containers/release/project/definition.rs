@@ -20,6 +20,7 @@ pub(crate) struct Definition {
     pub(crate) labels: LabelMap,
     pub(crate) image: Option<String>,
     pub(crate) build: Option<Build>,
+    pub(crate) platform: String,
     pub(crate) user: String,
     #[serde(skip_serializing)]
     pub(crate) environment: Environment,
@@ -124,6 +125,13 @@ pub(crate) struct Volume {
     read_only: bool,
     #[serde(rename = "volume")]
     pub(crate) options: VolumeOptions,
+    bind: Option<BindOptions>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct BindOptions {
+    /// Its default depends on the release of Compose.
+    create_host_path: Option<bool>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -136,6 +144,11 @@ pub(crate) struct VolumeOptions {
 impl Volume {
     pub(crate) fn is_anonymous(&self) -> bool {
         self.kind == "volume" && self.source.is_none()
+    }
+
+    /// Returns true if Compose would not create the source of a bind mount.
+    pub(crate) fn needs_host_path(&self) -> bool {
+        self.bind.as_ref().is_none_or(|bind| bind.create_host_path == Some(false))
     }
 
     pub(crate) fn is_writable_data(&self) -> bool {
@@ -218,28 +231,36 @@ impl Definition {
         self.update_config()?.order
     }
 
-    pub(crate) fn pauses_on_failure(&self) -> bool {
-        self.update_config().is_some_and(|config| config.failure_action.as_deref() == Some("pause"))
+    pub(crate) fn failure_action(&self) -> Option<&str> {
+        self.update_config()?.failure_action.as_deref()
     }
 
     fn restart_policy(&self) -> Option<&RestartPolicy> {
         self.deploy.as_ref()?.restart_policy.as_ref()
     }
 
-    /// Returns what the file must say to make it a worker.
-    pub(crate) fn worker_declaration(&self) -> &'static str {
+    /// Returns what the file must say to make it a worker, and to make it a one-shot.
+    pub(crate) fn restart_declarations(&self) -> [&'static str; 2] {
         match self.restart_policy() {
-            Some(_) => "deploy: {restart_policy: {condition: any}}",
-            None => "restart: unless-stopped",
+            Some(_) => {
+                ["deploy: {restart_policy: {condition: any}}", "deploy: {restart_policy: {condition: none}}"]
+            }
+            None => ["restart: unless-stopped", r#"restart: "no""#],
         }
     }
 
-    /// Compose prefers `deploy.restart_policy`, whose word for it is `any`.
+    /// Compose prefers `deploy.restart_policy`, which has other words.
+    fn restart(&self) -> &str {
+        self.restart_policy().map_or(&self.restart, |policy| &policy.condition)
+    }
+
     pub(crate) fn restarts_always(&self) -> bool {
-        matches!(
-            self.restart_policy().map_or(&self.restart, |policy| &policy.condition).as_str(),
-            "always" | "unless-stopped" | "any"
-        )
+        matches!(self.restart(), "always" | "unless-stopped" | "any")
+    }
+
+    /// False if the file says nothing.
+    pub(crate) fn restarts_never(&self) -> bool {
+        matches!(self.restart(), "no" | "none")
     }
 
     /// Returns the entrypoint and the command, as far as the file sets them.
@@ -274,16 +295,12 @@ impl Definition {
         self.joined_services().next().is_some() || !self.volumes_from.is_empty()
     }
 
-    pub(crate) fn publishes_port(&self) -> bool {
-        !self.ports.is_empty()
+    pub(crate) fn borrows_volumes_of(&self, service: &str) -> bool {
+        self.volumes_from.iter().any(|from| from.split(':').next() == Some(service))
     }
 
-    /// Returns true if it has a writable mount, a hook, or a dependency such as a job or a database, apart from `ignored`.
-    pub(crate) fn has_data(&self, ignored: &str) -> bool {
-        self.volumes.iter().any(Volume::is_writable_data)
-            || !self.pre_start.is_empty()
-            || !self.post_start.is_empty()
-            || self.depends_on.keys().any(|dependency| dependency != ignored)
+    pub(crate) fn publishes_port(&self) -> bool {
+        !self.ports.is_empty()
     }
 
     /// Returns the services in whose kernel namespaces it lives, each with the engine's name of the field.

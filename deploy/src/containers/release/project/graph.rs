@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::definition::{Definition, Dependency, Volume};
-use super::model::Model;
 use crate::containers::container::{Container, Mount};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -20,9 +19,6 @@ pub(crate) struct Project {
     volumes: BTreeMap<String, Option<Named>>,
     #[serde(default)]
     networks: BTreeMap<String, Option<Named>>,
-    /// By service.
-    #[serde(skip)]
-    pub(crate) models: BTreeMap<String, Model>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -40,21 +36,7 @@ struct FileSource {
 impl Project {
     /// Reads the output of `docker compose config --format json`, which doubles each `$`.
     pub(crate) fn parse(json: &str) -> serde_json::Result<Self> {
-        let config = json.replace("$$", "$").parse()?;
-        let models = Model::of_all(&config);
-        Ok(Self { models, ..serde_json::from_value(config)? })
-    }
-
-    /// Adds what it lacks. Compose prints only the configs, secrets, volumes and networks of the services that it was asked for.
-    pub(crate) fn merge(&mut self, mut other: Self) {
-        other.services.append(&mut self.services);
-        self.services = other.services;
-        other.models.append(&mut self.models);
-        self.models = other.models;
-        self.configs.append(&mut other.configs);
-        self.secrets.append(&mut other.secrets);
-        self.volumes.append(&mut other.volumes);
-        self.networks.append(&mut other.networks);
+        serde_json::from_str(&json.replace("$$", "$"))
     }
 
     /// A service that the file no longer has gets an empty one.

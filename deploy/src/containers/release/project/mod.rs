@@ -2,4 +2,3 @@
 
 pub(super) mod definition;
 pub(super) mod graph;
-pub(super) mod model;

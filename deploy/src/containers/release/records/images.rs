@@ -13,6 +13,8 @@ use crate::process::terminal::{say, warn};
 /// The version that serves, until a release has succeeded.
 pub(crate) const CURRENT: &str = "current";
 pub(crate) const PREVIOUS: &str = "previous";
+/// The version that the last release has planned.
+pub(crate) const NEXT: &str = "next";
 /// `docker diff` also lists these after a file in them has come and gone.
 const SCRATCH_DIRECTORIES: [&str; 3] = ["/run", "/tmp", "/var/tmp"];
 /// The names of the directories in which servers keep the locks of one run.

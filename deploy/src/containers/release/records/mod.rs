@@ -6,7 +6,7 @@ pub(super) mod archive;
 pub(super) mod images;
 pub(super) mod previous;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use kenger_types::gateway::VersionTraffic;
 use kenger_types::{Revision, ServiceVersion};
@@ -36,55 +36,8 @@ pub(super) struct Records {
     pub(super) saved: Saved,
     /// The order about which the operator was last advised.
     pub(super) advised: Record<Option<Order>>,
-    pub(super) last_one_shots: Record<Option<LastOneShots>>,
     /// The rollout that a release has paused for its one-shots. The registry does not tell that from an operator's pause.
     pub(super) paused: Record<Option<Revision>>,
-}
-
-/// Those of the last release that had any, whatever has become of it. Their containers may not show that they are one-shots.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct LastOneShots {
-    pub(super) version: ServiceVersion,
-    #[serde(default)]
-    pub(super) names: Vec<String>,
-    /// Only with its command does one run again after its container was removed. This also has those that an earlier release has run
-    /// and this one has kept. Release 0.10 records none of the following, and its guide advised removing the container of one that must
-    /// not run again.
-    #[serde(default)]
-    pub(super) commands: BTreeMap<String, Vec<String>>,
-    /// Those that had failed before the release, as a crashed worker has.
-    #[serde(default)]
-    pub(super) had_failed: BTreeSet<String>,
-    /// The Unix time at which the release has succeeded.
-    #[serde(default)]
-    pub(super) succeeded_ms: Option<u64>,
-}
-
-impl LastOneShots {
-    pub(super) fn new(version: ServiceVersion) -> Self {
-        Self {
-            version,
-            names: Vec::new(),
-            commands: BTreeMap::new(),
-            had_failed: BTreeSet::new(),
-            succeeded_ms: None,
-        }
-    }
-
-    /// Adds one that is about to run.
-    pub(super) fn insert(&mut self, name: &str, command: Vec<String>, had_failed: bool) {
-        self.retain(|other| other != name);
-        self.names.push(name.to_owned());
-        self.commands.insert(name.to_owned(), command);
-        self.had_failed.extend(had_failed.then(|| name.to_owned()));
-        self.succeeded_ms = None;
-    }
-
-    pub(super) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
-        self.names.retain(|name| is_kept(name));
-        self.commands.retain(|name, _| is_kept(name));
-        self.had_failed.retain(|name| is_kept(name));
-    }
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -98,21 +51,20 @@ pub(super) struct Unfinished {
     pub(super) traffic: Option<VersionTraffic>,
     /// The id of the new version's image.
     pub(super) image: String,
-    /// While one of these runs, its container looks like that of a server. Since release 0.11.
+    /// No job and no container of a newer version has run since the recorded ones have served. Since release 0.13.
     #[serde(default)]
-    pub(super) guessed_jobs: Vec<String>,
+    pub(super) is_untouched: bool,
 }
 
 impl Records {
-    pub(super) fn open(context: &Context, service: &Service<'_>) -> Result<Self> {
-        let name = format!("{}.{}", service.project.name, service.name);
+    pub(super) fn open(context: &Context, project: &str, service: &str) -> Result<Self> {
+        let name = format!("{project}.{service}");
         Ok(Self {
             previous: context.record(&format!("previous.{name}"))?,
             unfinished: context.record(&format!("unfinished.{name}"))?,
             failed: context.record(&format!("failed.{name}"))?,
             undone: context.record(&format!("undone.{name}"))?,
             advised: context.record(&format!("advised.{name}"))?,
-            last_one_shots: context.record(&format!("one-shots.{name}"))?,
             paused: context.record(&format!("paused.{name}"))?,
             saved: context.record(&format!("saved.{name}"))?,
         })

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::iter;
+use std::path::PathBuf;
 
 use kenger_types::ServiceVersion;
 use serde::{Deserialize, Serialize};
@@ -148,6 +149,12 @@ impl Previous {
         service.apply("stop", &replaced).await?;
         service.apply("rm", &replaced).await?;
 
+        // See `Service::stop_for_good`.
+        let policy = self.model()?.host_config.restart_policy;
+        for container in present.iter().filter(|container| container.host_config.restart_policy != policy) {
+            service.host.docker(&["update", &policy.flag(), container.id()]).await?;
+        }
+
         for container in service.containers().await? {
             if let Some(name) = container.name().strip_suffix(TEMPORARY_SUFFIX) {
                 // A killed command may not have connected it yet.
@@ -183,6 +190,7 @@ impl Previous {
         if let Some(replaced) = name.strip_suffix(TEMPORARY_SUFFIX) {
             config["Labels"][REPLACE_LABEL] = json!(replaced);
         }
+        replace_volumes_from(&mut config["HostConfig"], &original);
         hand_over_volumes(&mut config["HostConfig"], &service.project, &original, donors);
         follow_hosts(&mut config["HostConfig"], service, &original).await?;
 
@@ -263,6 +271,27 @@ async fn follow_hosts(host_config: &mut Value, service: &Service<'_>, original: 
         }
     }
     Ok(())
+}
+
+/// Names each mount that the original has got from another container, which may be gone, or have other mounts by now.
+fn replace_volumes_from(host_config: &mut Value, original: &Container) {
+    if host_config["VolumesFrom"].take().as_array().is_none_or(Vec::is_empty) {
+        return;
+    }
+
+    let mut binds = host_config["Binds"].as_array().cloned().unwrap_or_default();
+    let mounts = host_config["Mounts"].as_array().into_iter().flatten().map(|mount| mount["Target"].as_str());
+    let own = mounts.chain(binds.iter().map(|bind| bind.as_str()?.split(':').nth(1)));
+    let own = Vec::from_iter(own.flatten().map(PathBuf::from));
+
+    // `hand_over_volumes` adds the anonymous ones.
+    let named = original.mounts.iter().filter(|mount| mount.is_persistent() && !mount.has_generated_name());
+    for mount in named.filter(|mount| !own.contains(&PathBuf::from(&mount.destination))) {
+        let source = if mount.name.is_empty() { &mount.source } else { &mount.name };
+        let mode = if mount.is_writable { "rw" } else { "ro" };
+        binds.push(json!(format!("{source}:{}:{mode}", mount.destination)));
+    }
+    host_config["Binds"] = json!(binds);
 }
 
 /// Where the original has an anonymous volume, mounts that of a donor, or else a new one.

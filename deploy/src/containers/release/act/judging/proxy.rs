@@ -2,7 +2,6 @@
 
 use tokio::time::{Instant, sleep};
 
-use super::crash_loop::{CrashLoop, Outcome, Patience};
 use super::failure::{Failure, exit_of};
 use super::readiness::{CRASH_LOOP_RESTARTS, recovery_timeout};
 use super::{checks, crashes};
@@ -58,7 +57,6 @@ pub(crate) async fn find_end(
     session: &Session<'_>,
     front: &Container,
     dependencies: &[String],
-    patience: Patience,
 ) -> Result<Option<Failure>> {
     let service = &session.service;
     let crashing = find_crashing(service, dependencies).await?.concat();
@@ -75,7 +73,6 @@ pub(crate) async fn find_end(
 
     // Its `restart` policy gets as many tries as that of a labelled container.
     let deadline = Instant::now() + recovery_timeout(session);
-    let mut crash_loop = CrashLoop::new(patience);
     loop {
         let crashing = find_crashing(service, dependencies).await?;
         if let Some([ended, ..]) = crashing.iter().find(|all| all.iter().all(has_ended)).map(Vec::as_slice) {
@@ -83,19 +80,8 @@ pub(crate) async fn find_end(
             return Ok(Some(Failure { has_ended: true, ..Failure::of(ended, problem) }));
         }
 
-        let Some(first) = crashing.first() else { return Ok(None) };
-        crash_loop.observe(&crashing.concat());
-        if Instant::now() >= deadline {
-            match crash_loop.try_to_end(service, first).await? {
-                Outcome::Ended(ended) => {
-                    return Ok(Some(Failure {
-                        problem: format!("failed: its back end {}", ended.problem),
-                        ..*ended
-                    }));
-                }
-                Outcome::Undecided => {}
-                Outcome::LeftRunning => return Ok(None),
-            }
+        if crashing.is_empty() || Instant::now() >= deadline {
+            return Ok(None);
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -6,13 +6,10 @@ use kenger_types::reason::code;
 use kenger_types::{Node, NodeStatus, text};
 use tokio::time::{Instant, sleep};
 
-use super::crash_loop::{CrashLoop, Outcome, Patience};
 use super::failure::{Failure, exit_of};
 use crate::containers::container::{Container, HealthStatus};
 use crate::containers::release::act::traffic::drain::{self, stop_timeout};
 use crate::containers::release::docker::host::POLL_INTERVAL;
-use crate::containers::release::plan::Caution;
-use crate::containers::release::project::definition::Order;
 use crate::containers::release::session::{Session, is_node_of};
 use crate::containers::{labels, metadata};
 use crate::driver::verdict::PATIENCE;
@@ -59,7 +56,6 @@ pub(crate) struct Startup<'a> {
     /// With the restarts that they had before.
     pub(crate) containers: &'a [Container],
     pub(crate) restarts: Restarts,
-    pub(crate) patience: Patience,
     /// Their nodes must get no requests yet.
     pub(crate) keeps_drained: bool,
     /// The services that have changed with them, and without which they may not become ready.
@@ -70,26 +66,16 @@ pub(crate) struct Startup<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Restarts {
     None,
-    One,
     /// Any number, unless it is in a crash loop.
     UntilLoop,
 }
 
 impl Restarts {
-    pub(crate) fn at_start(order: Order, caution: Caution) -> Self {
-        match (caution, order) {
-            (Caution::None, Order::StartFirst) => Self::None,
-            (Caution::None, Order::StopFirst) => Self::One,
-            (Caution::Data | Caution::Pause, _) => Self::UntilLoop,
-        }
-    }
-
     /// Says how a container has ended, if it has. `before` is its state at the start.
     fn exit(self, before: &Container, now: Option<&Container>) -> Option<String> {
         let Some(now) = now else { return Some("was removed".to_owned()) };
         let is_tolerated = match self {
             Self::None => now.restart_count <= before.restart_count,
-            Self::One => now.restart_count <= before.restart_count + 1,
             Self::UntilLoop => now.is_running() || now.restart_count < CRASH_LOOP_RESTARTS,
         };
         match now.state.status.as_str() {
@@ -102,16 +88,8 @@ impl Restarts {
 }
 
 impl<'a> Startup<'a> {
-    /// For containers that have served before.
     pub(crate) fn of(session: &'a Session<'a>, containers: &'a [Container]) -> Self {
-        Self {
-            session,
-            containers,
-            restarts: Restarts::One,
-            patience: Patience::Unlimited,
-            keeps_drained: false,
-            back_ends: &[],
-        }
+        Self { session, containers, restarts: Restarts::UntilLoop, keeps_drained: false, back_ends: &[] }
     }
 
     /// Waits until all containers have been ready for the time of `probation`.
@@ -121,10 +99,8 @@ impl<'a> Startup<'a> {
         let mut ready_since = started;
         let mut responded_at = started;
         let mut has_advised = false;
-        let mut crash_loop = CrashLoop::new(self.patience);
         loop {
             let current = self.session.service.refresh(self.containers).await?;
-            crash_loop.observe(&current);
             if let Some(failure) = self.exits(&current).into_iter().next() {
                 let has_ended =
                     self.exits(&current).len() == self.containers.len() || self.await_other_exits().await?;
@@ -169,18 +145,6 @@ impl<'a> Startup<'a> {
                         self.back_ends.join(", ")
                     ));
                 }
-                Some((late, Diagnosis::Late(problem))) if nodes.is_empty() => {
-                    match crash_loop.try_to_end(&self.session.service, &current).await? {
-                        Outcome::Ended(ended) => {
-                            return Ok(Some(Failure {
-                                problem: format!("failed: {}", ended.problem),
-                                ..*ended
-                            }));
-                        }
-                        Outcome::Undecided => {}
-                        Outcome::LeftRunning => return Ok(Some(Failure::of(late, problem))),
-                    }
-                }
                 Some((late, Diagnosis::Late(problem) | Diagnosis::Hopeless(problem))) => {
                     return Ok(Some(Failure::of(late, problem)));
                 }
@@ -203,10 +167,10 @@ impl<'a> Startup<'a> {
         self.containers.iter().filter_map(exit).collect()
     }
 
-    /// Returns true if the other replicas end too. One that still runs on data prevents the return of the old version.
+    /// Returns true if the other replicas end too. One that still runs may be migrating.
     async fn await_other_exits(&self) -> Result<bool> {
         let deadline = Instant::now() + REPLICAS_TIMEOUT;
-        while self.restarts == Restarts::UntilLoop && Instant::now() < deadline {
+        while Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
             if self.find_exits().await?.len() == self.containers.len() {
                 return Ok(true);
@@ -278,12 +242,11 @@ impl<'a> Startup<'a> {
             1 => " It has exited once, and was restarted.".to_owned(),
             count => format!(" It has exited {count} times, and was restarted."),
         };
-        Some(match self.restarts {
-            _ if is_hopeless => Diagnosis::Hopeless(format!("did not become ready: {cause}")),
-            Restarts::UntilLoop => Diagnosis::Late(format!(
+        Some(match is_hopeless {
+            true => Diagnosis::Hopeless(format!("did not become ready: {cause}")),
+            false => Diagnosis::Late(format!(
                 "{late}, and may still be migrating.{restarts}\nIf it is not migrating, look into this: {cause}"
             )),
-            Restarts::None | Restarts::One => Diagnosis::Late(format!("{late}: {cause}")),
         })
     }
 }
@@ -312,23 +275,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_container_with_data_has_not_ended_while_it_runs() {
+    fn a_starting_container_has_not_ended_while_it_runs() {
         for (status, restarts, expected) in [
-            ("running", 0, [false, false, false]),
-            ("restarting", 1, [true, false, false]),
-            ("running", 2, [true, true, false]),
-            ("restarting", 6, [true, true, false]),
-            ("restarting", 7, [true, true, true]),
-            ("running", 50, [true, true, false]),
-            ("exited", 0, [true, true, true]),
+            ("running", 0, [false, false]),
+            ("restarting", 1, [true, false]),
+            ("running", 2, [true, false]),
+            ("restarting", 6, [true, false]),
+            ("restarting", 7, [true, true]),
+            ("running", 50, [true, false]),
+            ("exited", 0, [true, true]),
         ] {
             let now = from_value(json!({"State": {"Status": status}, "RestartCount": restarts})).unwrap();
             let has_ended = |tolerated: Restarts| tolerated.exit(&Container::default(), Some(&now)).is_some();
-            assert_eq!(
-                [Restarts::None, Restarts::One, Restarts::UntilLoop].map(has_ended),
-                expected,
-                "{status} {restarts}"
-            );
+            assert_eq!([Restarts::None, Restarts::UntilLoop].map(has_ended), expected, "{status} {restarts}");
         }
     }
 }

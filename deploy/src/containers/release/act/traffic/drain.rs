@@ -41,6 +41,9 @@ pub(crate) async fn losers(
     if !winning.iter().any(|node| node.status == NodeStatus::Online && !node.held && node.weight.get() > 0) {
         return Ok(false);
     }
+    if losers.is_empty() {
+        return Ok(true);
+    }
 
     say(&format!("draining and removing {}", names(losers)));
     let (nodes, _) = session.partition_nodes(losers).await?;

@@ -1,0 +1,110 @@
+//! Decides whether a failed release goes back, and otherwise keeps the old version from starting.
+
+use super::attempt::{Attempt, Progress};
+use super::{creation, dependencies, images, one_shots};
+use crate::Result;
+use crate::containers::container::Container;
+use crate::containers::release::plan::role::Role;
+use crate::containers::release::plan::{DATA_WARNING, Reaction};
+use crate::containers::release::project::definition::Order;
+use crate::containers::release::records::previous::Previous;
+use crate::driver::Pause;
+use crate::process::terminal::warn;
+
+/// Returns `None` if the version is to be withdrawn. No job runs then.
+pub(super) async fn after_failure(attempt: &mut Attempt<'_>) -> Result<Option<Pause>> {
+    let plan = attempt.plan;
+    let stops_first = plan.change.order == Order::StopFirst;
+    let containers = attempt.service().containers_of_project().await?;
+    let has_run = has_run(attempt, &containers);
+
+    let is_new = |container: &&Container| container.is_in(&attempt.new);
+    let is_active = attempt.has_late_dependency || containers.iter().filter(is_new).any(Container::is_active);
+    let pause = Pause {
+        keeps_running: is_active && attempt.progress != Progress::Ended,
+        old: attempt.way_back.as_ref().map(|way_back| way_back.previous.version.clone()),
+        is_old_stopped: stops_first && plan.change.replaces,
+    };
+
+    // A canary that has been ready has ended its migration.
+    let may_migrate = pause.keeps_running && attempt.progress != Progress::Ready;
+    if plan.reaction == Reaction::Pause && (may_migrate || (has_run && pause.is_old_stopped)) {
+        if pause.is_old_stopped
+            && let Err(error) = retire_old(attempt, &containers).await
+        {
+            warn(&format!("`docker compose start` would start the old version: {}", error.describe().0));
+        }
+        if may_migrate {
+            name_waiting_companions(attempt);
+        }
+        return Ok(Some(pause));
+    }
+
+    if stops_first {
+        dependencies::await_running_jobs(attempt).await?;
+        one_shots::await_before_return(attempt).await?;
+    }
+    if has_run && !attempt.is_rollback() && plan.change.replaces && (stops_first || plan.steps.has_jobs()) {
+        warn(DATA_WARNING);
+    }
+    Ok(None)
+}
+
+/// They await the health of a service that may still become ready.
+fn name_waiting_companions(attempt: &Attempt<'_>) {
+    let service = attempt.service();
+    let followers = attempt.plan.companions.followers();
+    for name in followers.into_iter().filter(|name| service.project.awaits_health(name, service.name)) {
+        warn(&format!("{name} starts only once this command has seen {} ready", service.name));
+    }
+}
+
+/// Returns true if a job or the version has run, also in an earlier command. One that could not be created or started has not.
+fn has_run(attempt: &Attempt<'_>, containers: &[Container]) -> bool {
+    let Attempt { plan, seen, .. } = attempt;
+    let has_run = |container: &Container| {
+        let role = plan.parts.get(container.service()).map(|part| part.role);
+        match seen.containers.iter().find(|before| before.id() == container.id()) {
+            // The engine also restarts the old version's servers.
+            Some(before) if before.has_started() => {
+                matches!(role, Some(Role::Job | Role::OneShot))
+                    && before.started_at() != container.started_at()
+            }
+            _ => container.has_started(),
+        }
+    };
+    let is_part = |container: &&Container| {
+        container.is_replica() && plan.created().any(|name| name == container.service())
+    };
+
+    attempt.has_run_before || attempt.has_run_hooks || containers.iter().filter(is_part).any(has_run)
+}
+
+/// Leaves the project as a failed `docker compose up` does: each stopped container of the old version gives way to one that is only
+/// created. Otherwise `docker compose restart` would start the old version. The records can bring it back.
+async fn retire_old(attempt: &mut Attempt<'_>, containers: &[Container]) -> Result<()> {
+    let service = attempt.service();
+    let Some(previous) = attempt.way_back.as_ref().map(|way_back| way_back.previous.clone()) else {
+        return Ok(());
+    };
+    let stopped = |name: &str, record: &Previous| {
+        let own = containers.iter().filter(|container| container.is_replica() && container.service() == name);
+        let own = Vec::from_iter(own.cloned());
+        let are_old = own.iter().all(|container| !container.is_active() && record.describes(container));
+        (are_old && !own.is_empty()).then_some(own)
+    };
+
+    let names = attempt.plan.companions.lasting().into_iter().chain([service.name.to_owned()]);
+    for name in service.project.in_start_order(names) {
+        let record = previous.with_companions(service.name).find(|(own, _)| *own == name);
+        match record.and_then(|(_, record)| stopped(&name, record)) {
+            Some(old) if name == service.name => {
+                images::pin(attempt, &name).await?;
+                service.create_in_place(&old, attempt.plan.change.replicas).await?;
+            }
+            Some(_) => creation::create_companion(attempt, &name).await?,
+            None => {}
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,198 @@
+//! The resolved Compose model of one command. The user's files are read once, and every later command of Compose gets the result
+//! on its standard input. So an edit, as by the next `git pull`, has no effect on a release that has begun.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use tokio::sync::Mutex;
+
+use super::environment::Environment;
+use super::host::{Host, decode, unreadable};
+use crate::containers::release::project::graph::Project;
+use crate::containers::release::request::ComposeFlags;
+use crate::process::terminal::warn;
+use crate::{CommandError, Result};
+
+const CONFIG: [&str; 2] = ["config", "--format=json"];
+/// That of the services which only keep their names known.
+const UNREAD_PROFILE: &str = "kenger-unread";
+
+/// What has been read so far.
+pub(crate) struct Draft<'a> {
+    host: &'a Host,
+    flags: &'a ComposeFlags,
+    config: Value,
+    /// Those of the services that `docker compose up` would not start.
+    inactive: Vec<String>,
+}
+
+impl<'a> Draft<'a> {
+    /// Reads the services that `docker compose up` would start, and the named one.
+    pub(crate) async fn read(host: &'a Host, flags: &'a ComposeFlags, service: &str) -> Result<Self> {
+        let whole = host.docker(&flags.command(&CONFIG)).await;
+        let config = whole.as_deref().map_or_else(|_| Ok(json!({})), decode)?;
+        let mut draft = Self { host, flags, config, inactive: Vec::new() };
+
+        match (draft.add(service).await, whole) {
+            (Ok(_), Ok(_)) => {}
+            // Another service may lack its `env_file`.
+            (Ok(_), Err(_)) => warn(&format!(
+                "Compose cannot read the whole file, so this command sees only {service}, what it needs, and the services that run"
+            )),
+            (Err(error), Ok(_)) | (Err(_), Err(error)) => {
+                return Err(CommandError::Usage(error.describe().0));
+            }
+        }
+        Ok(draft)
+    }
+
+    pub(crate) fn project_name(&self) -> &str {
+        self.config["name"].as_str().unwrap_or_default()
+    }
+
+    /// Also reads these services, as far as the file has them.
+    pub(crate) async fn include(&mut self, services: BTreeSet<String>) {
+        for service in services {
+            let added = self.add(&service).await.unwrap_or_default();
+            let has_profile = |name: &String| self.config["services"][name]["profiles"].is_array();
+            self.inactive.extend(added.into_iter().filter(has_profile));
+        }
+    }
+
+    /// Returns the new services. Naming one enables its profile, and Compose then prints only what that one needs.
+    async fn add(&mut self, service: &str) -> Result<Vec<String>> {
+        if self.config["services"][service].is_object() {
+            return Ok(Vec::new());
+        }
+
+        let more = self.host.compose_json(&self.flags.command(&[&CONFIG[..], &[service]].concat())).await?;
+        let mut added = keys(&more["services"]);
+        added.retain(|name| self.config["services"][name].is_null());
+
+        self.config["name"] = more["name"].clone();
+        for section in ["services", "networks", "volumes", "configs", "secrets", "models"] {
+            for name in keys(&more[section]) {
+                if self.config[section][&name].is_null() {
+                    self.config[section][&name] = more[section][&name].clone();
+                }
+            }
+        }
+        self.config.as_object_mut().into_iter().for_each(|config| config.retain(|_, value| !value.is_null()));
+        Ok(added)
+    }
+
+    /// Reads the last things that need the user's files.
+    pub(crate) async fn resolve(self) -> Result<(Model, Project)> {
+        let Self { host, flags, mut config, inactive } = self;
+        let mut project = Project::parse(&config.to_string()).map_err(|error| unreadable(&error))?;
+        for (name, definition) in &mut project.services {
+            definition.is_inactive = inactive.contains(name);
+        }
+
+        let all = host.docker_quietly(&flags.command(&["--profile=*", "config", "--services"])).await;
+        // The other lines are warnings.
+        let all =
+            all.iter().flat_map(|all| all.lines()).filter(|line| !line.is_empty() && !line.contains(' '));
+        let unread =
+            Vec::from_iter(all.filter(|name| !project.services.contains_key(*name)).map(str::to_owned));
+        // Otherwise their containers would be orphans, and an optional dependency on one an error.
+        let optional = project.services.values().flat_map(|definition| definition.depends_on.keys());
+        for name in unread.iter().chain(optional).filter(|name| !project.services.contains_key(*name)) {
+            config["services"][name] = json!({"image": "none", "profiles": [UNREAD_PROFILE]});
+        }
+
+        let environment = Environment::read(host, flags, &config).await?;
+        let profiles =
+            BTreeSet::from_iter(project.services.values().flat_map(|definition| &definition.profiles));
+        let mut flags = vec![
+            "--file=-".to_owned(),
+            format!("--project-name={}", project.name),
+            format!("--project-directory={}", environment.directory),
+        ];
+        flags.extend(profiles.into_iter().map(|profile| format!("--profile={profile}")));
+
+        environment.freeze(host, &mut config).await?;
+        config["services"]
+            .as_object_mut()
+            .into_iter()
+            .flat_map(|all| all.values_mut())
+            .for_each(make_loadable);
+        host.set_input(&config).await?;
+        Ok((Model { config: Mutex::new(config), flags, unread }, project))
+    }
+}
+
+/// It has secrets, so it is neither printed nor stored.
+pub(crate) struct Model {
+    config: Mutex<Value>,
+    flags: Vec<String>,
+    /// The file's other services, which only a profile enables.
+    pub(crate) unread: Vec<String>,
+}
+
+impl Model {
+    /// Returns the arguments of `docker` for a command of Compose.
+    pub(crate) fn command<'a>(&'a self, arguments: &[&'a str]) -> Vec<&'a str> {
+        let flags = self.flags.iter().map(String::as_str);
+        ["compose"].into_iter().chain(flags).chain(arguments.iter().copied()).collect()
+    }
+
+    /// Sets a field of a service for all later commands.
+    pub(crate) async fn set(&self, host: &Host, service: &str, fields: Value) -> Result<()> {
+        let mut config = self.config.lock().await;
+        for name in keys(&fields) {
+            config["services"][service][&name] = fields[&name].clone();
+        }
+        host.set_input(&config).await
+    }
+}
+
+fn keys(object: &Value) -> Vec<String> {
+    object.as_object().into_iter().flat_map(|fields| fields.keys().cloned()).collect()
+}
+
+/// Rewrites the values that Compose prints in a form that it rejects.
+fn make_loadable(service: &mut Value) {
+    if service["memswap_limit"] == "-1" {
+        service["memswap_limit"] = json!(-1);
+    }
+
+    for path in ["/ulimits", "/build/ulimits"] {
+        let limits = service.pointer_mut(path).and_then(Value::as_object_mut).into_iter().flatten();
+        for limit in limits.filter_map(|(_, limit)| limit.as_object_mut()) {
+            limit.entry("soft").or_insert(json!(0));
+            limit.entry("hard").or_insert(json!(0));
+        }
+    }
+
+    let settings = service.get_mut("blkio_config").and_then(Value::as_object_mut).into_iter().flatten();
+    let devices = settings.filter_map(|(_, devices)| devices.as_array_mut()).flatten();
+    for device in devices.filter_map(Value::as_object_mut) {
+        *device = device.iter().map(|(key, value)| (key.to_lowercase(), value.clone())).collect();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_compose_prints_becomes_what_it_reads() {
+        let mut service = json!({
+            "memswap_limit": "-1",
+            "ulimits": {"core": {}, "nofile": {"hard": 9}, "nproc": 5},
+            "blkio_config": {"weight": 3, "device_read_bps": [{"Path": "/dev/sda", "Rate": "1024"}]},
+        });
+        make_loadable(&mut service);
+        let expected = json!({
+            "memswap_limit": -1,
+            "ulimits": {"core": {"soft": 0, "hard": 0}, "nofile": {"soft": 0, "hard": 9}, "nproc": 5},
+            "blkio_config": {"weight": 3, "device_read_bps": [{"path": "/dev/sda", "rate": "1024"}]},
+        });
+        assert_eq!(service, expected);
+
+        let mut plain = json!({"image": "app"});
+        make_loadable(&mut plain);
+        assert_eq!(plain, json!({"image": "app"}));
+    }
+}

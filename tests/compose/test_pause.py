@@ -1,0 +1,121 @@
+"""Once a job or the new version has run, `kenger-release` starts no old version, and kills no new one."""
+
+import os
+import signal
+
+import pytest
+from notes import NAMED, SERVE, alone, with_database, with_job
+from parts import name_of, runs
+from stack import docker
+
+#: Each version fits the data to its own model, as Sequelize's `sync({alter: true})` does. v2 then lacks a variable.
+RENAMING = f"""cd /data
+if [ $$NAME = v1 ]; then rm -f renamed; else [ ! -e notes ] || mv notes renamed; [ -n "$$FIXED" ]; cp renamed notes; fi
+exec {SERVE}"""
+
+
+def running(notes):
+    return set(notes.compose("ps", "--services", "--status=running").split())
+
+
+def test_the_old_version_does_not_erase_what_the_new_one_has_renamed(start):
+    notes = start(alone(command=["sh", "-ec", RENAMING], restart="always"))
+    notes.edit("v2")
+    output = notes.release(code=75)
+    assert ("The site is down" in output, "go back: kenger-release web --rollback" in output) == (True, True)
+    assert name_of(notes, "web") == "v2"
+
+    notes.edit("v2", FIXED="yes")
+    notes.release()
+    assert (notes.kenger.request(notes.namespace), notes.lost()) == ((200, "v2"), set())
+
+
+def test_after_a_failed_job_only_a_rollback_starts_the_old_version(start):
+    notes = start(with_job(with_database(restart="always")))
+    notes.edit("v2", "migration")
+    assert "The site is down" in notes.release(code=75)
+    assert running(notes) == {"db"}
+
+    # Neither does a further version that fails before it runs, nor `docker compose restart`.
+    notes.layout = with_job(with_database(restart="always"), "/no/such/program")
+    notes.edit("v3")
+    assert "stays stopped" in notes.release(code=75)
+    assert "v1" not in [name_of(notes, service) for service in ["web", "worker"]]
+
+    notes.release("--rollback")
+    assert notes.kenger.request(notes.namespace) == (200, "v1")
+    assert (name_of(notes, "worker"), running(notes), notes.ids("migrate")) == ("v1", {"db", "web", "worker"}, set())
+    assert notes.inspect(".HostConfig.RestartPolicy.Name") == "always"
+
+
+@pytest.mark.parametrize("policy", ["always", "on-failure:3"])
+def test_no_reboot_starts_the_old_version_under_a_migration(start, policy):
+    def restart_policy():
+        return notes.inspect(".HostConfig.RestartPolicy.Name}}:{{.HostConfig.RestartPolicy.MaximumRetryCount")
+
+    notes = start(with_job(with_database(restart=policy)))
+    before = (notes.ids("web"), restart_policy())
+    notes.edit("v2", "slow migration")
+    with notes.spawn("running migrate") as process:
+        notes.await_log("migrate v2", "migrate")
+        os.killpg(process.pid, signal.SIGKILL)
+    # The engine leaves only this one stopped.
+    assert restart_policy() == "unless-stopped:0"
+
+    notes.compose("kill", "migrate")
+    notes.release("--rollback")
+    assert (notes.ids("web"), restart_policy()) == before
+
+
+@pytest.mark.parametrize("fields", [NAMED, {}], ids=["stop-first", "start-first"])
+def test_a_version_whose_database_only_a_variable_names_is_not_killed(start, fields):
+    notes = start(alone(None, **fields), writes=False)
+    old = notes.ids("web")
+    notes.edit("v2", LATE="yes")
+    output = notes.release("--start-timeout=3s", code=75)
+    assert ("The site is down" if fields else "The site is up") in output
+
+    [new] = notes.ids("web") - old
+    docker("exec", new, "touch", "/go")
+    if fields:
+        notes.expect("v2")
+    notes.release("--now")
+    assert notes.ids("web") == {new}
+
+
+@pytest.mark.parametrize(
+    ("layout", "broken"),
+    [(with_job(alone()), with_job(alone(), "/no/such/program")), (alone(), alone(command="/no/such/program"))],
+    ids=["job", "service"],
+)
+def test_a_failure_before_anything_has_run_goes_back(start, layout, broken):
+    notes = start(layout)
+    notes.layout = broken
+    notes.edit("v2")
+    with notes.visited():
+        assert "serves again" in notes.release(code=76)
+    assert (notes.kenger.request(notes.namespace), notes.failures) == ((200, "v1"), [])
+
+
+def test_a_failed_restart_and_a_failed_rollback_go_back(start):
+    command = ["sh", "-ec", f"test ! -e /data/$$NAME; test $$(hostname) != broken; exec {SERVE}"]
+    notes = start(alone(command=command))
+    notes.layout = alone(command=command, hostname="broken")
+    notes.edit("v1")
+    assert "serves again" in notes.release(code=76)
+
+    notes.layout = alone(command=command)
+    notes.edit("v2")
+    notes.release("--now")
+    notes.compose("exec", "-T", "web", "touch", "/data/v1")
+    assert "serves again" in notes.release("--rollback", code=76)
+    assert notes.kenger.request(notes.namespace) == (200, "v2")
+
+
+def test_a_mistyped_failure_action_is_rejected(start):
+    notes = start(alone())
+    before = runs(notes, "web")
+    notes.update_config["failure_action"] = "roll-back"
+    notes.edit("v2")
+    assert "write pause or rollback" in notes.release(code=64)
+    assert runs(notes, "web") == before
