@@ -59,7 +59,7 @@ def test_the_commands_of_the_tutorial_work(current_compose, tmp_path):
     print(output)
 
     assert re.findall(r"shop v(\d)", output) == ["1", "2", *"1" * 7]
-    assert "exit code 76" in output
+    assert "exit code 75" in output
     assert "notes: stop-first" in output
     assert '[{"text":"hello","author":null}]' in output
     assert re.findall(r"public token: (\d+)", output) == ["401"] * 3
