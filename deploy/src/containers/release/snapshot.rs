@@ -260,6 +260,8 @@ pub(super) struct History {
     pub(super) unfinished: Option<Replaced>,
     /// The id of the image that the unfinished release starts.
     pub(super) unfinished_image: String,
+    /// It has yet to replace a container.
+    pub(super) has_outgoing: bool,
     pub(super) failed: bool,
     pub(super) undone: Vec<ServiceVersion>,
     pub(super) advised: Option<Order>,

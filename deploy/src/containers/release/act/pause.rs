@@ -7,7 +7,6 @@ use crate::containers::container::Container;
 use crate::containers::release::plan::role::Role;
 use crate::containers::release::plan::{DATA_WARNING, Reaction};
 use crate::containers::release::project::definition::Order;
-use crate::containers::release::records::previous::Previous;
 use crate::driver::Pause;
 use crate::process::terminal::warn;
 
@@ -84,26 +83,24 @@ fn has_run(attempt: &Attempt<'_>, containers: &[Container]) -> bool {
 /// created. Otherwise `docker compose restart` would start the old version. The records can bring it back.
 async fn retire_old(attempt: &mut Attempt<'_>, containers: &[Container]) -> Result<()> {
     let service = attempt.service();
-    let Some(previous) = attempt.way_back.as_ref().map(|way_back| way_back.previous.clone()) else {
-        return Ok(());
-    };
-    let stopped = |name: &str, record: &Previous| {
+    let Some(way_back) = &attempt.way_back else { return Ok(()) };
+    let recorded = way_back.previous.with_companions(service.name).map(|(name, _)| name.to_owned());
+    let recorded = recorded.filter(|name| attempt.plan.created().any(|created| created == name));
+
+    for name in service.project.in_start_order(recorded) {
         let own = containers.iter().filter(|container| container.is_replica() && container.service() == name);
         let own = Vec::from_iter(own.cloned());
-        let are_old = own.iter().all(|container| !container.is_active() && record.describes(container));
-        (are_old && !own.is_empty()).then_some(own)
-    };
+        let is_stopped_old =
+            |container: &Container| !container.is_active() && container.is_in(&attempt.seen.containers);
+        if own.is_empty() || !own.iter().all(is_stopped_old) {
+            continue;
+        }
 
-    let names = attempt.plan.companions.lasting().into_iter().chain([service.name.to_owned()]);
-    for name in service.project.in_start_order(names) {
-        let record = previous.with_companions(service.name).find(|(own, _)| *own == name);
-        match record.and_then(|(_, record)| stopped(&name, record)) {
-            Some(old) if name == service.name => {
-                images::pin(attempt, &name).await?;
-                service.create_in_place(&old, attempt.plan.change.replicas).await?;
-            }
-            Some(_) => creation::create_companion(attempt, &name).await?,
-            None => {}
+        if name != service.name {
+            creation::create_companion(attempt, &name).await?;
+        } else if !attempt.old.is_empty() {
+            images::pin(attempt, &name).await?;
+            service.create_in_place(&own, attempt.plan.change.replicas).await?;
         }
     }
     Ok(())

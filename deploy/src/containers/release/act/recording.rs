@@ -137,7 +137,14 @@ async fn describe_way_back(
                 ),
                 None => (None, None),
             };
-            Unfinished { previous, findings, traffic, image: String::new(), is_untouched: true }
+            Unfinished {
+                previous,
+                findings,
+                traffic,
+                image: String::new(),
+                is_untouched: true,
+                outgoing: Vec::new(),
+            }
         }
         _ => return Ok(None),
     };
@@ -153,6 +160,7 @@ async fn describe_way_back(
     previous.order = Some(order);
     previous.one_shots.clone_from(&plan.companions.one_shots);
     unfinished.image.clone_from(&attempt.model.image);
+    unfinished.outgoing = attempt.old.iter().map(|old| old.id().to_owned()).collect();
     Ok(Some(unfinished))
 }
 

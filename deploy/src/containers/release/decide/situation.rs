@@ -30,13 +30,14 @@ impl<'a> Situation<'a> {
         let project = &snapshot.project;
         let existing = snapshot.containers_of(service);
         let unfinished = snapshot.records.unfinished.as_ref().filter(|record| {
-            existing.iter().any(|container| {
-                // A build may have dropped the image, without which the version is unknown.
-                let Template { image, version, .. } = &container.template;
-                let is_new = *image == snapshot.records.unfinished_image
-                    && version.as_ref().is_none_or(|version| *version == record.replaced_by);
-                is_new || record.present.contains(&container.name)
-            })
+            snapshot.records.has_outgoing
+                || existing.iter().any(|container| {
+                    // A build may have dropped the image, without which the version is unknown.
+                    let Template { image, version, .. } = &container.template;
+                    let is_new = *image == snapshot.records.unfinished_image
+                        && version.as_ref().is_none_or(|version| *version == record.replaced_by);
+                    is_new || record.present.contains(&container.name)
+                })
         });
         Self {
             request,

@@ -111,7 +111,8 @@ impl Host {
         let mut seen = self.warnings.lock().await;
         let is_new = |line: &&str| topic_of_warning(line).is_none_or(|topic| seen.insert(topic.to_owned()));
         output.lines().filter(is_new).for_each(remark);
-        check_exit(&code, arguments)
+        // Most of the arguments only select the model.
+        check_exit(&code, &["compose"])
     }
 
     /// Returns the JSON that a command prints after its warnings, or fails with its output.

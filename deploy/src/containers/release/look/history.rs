@@ -14,6 +14,12 @@ pub(super) fn read(service: &Service<'_>, records: &Records, inventory: &Invento
         previous: records.previous.get().as_ref().map(compare).transpose()?,
         unfinished: unfinished.map(|unfinished| compare(&unfinished.previous)).transpose()?,
         unfinished_image: unfinished.map(|unfinished| unfinished.image.clone()).unwrap_or_default(),
+        has_outgoing: unfinished.is_some_and(|unfinished| {
+            inventory
+                .containers
+                .iter()
+                .any(|container| unfinished.outgoing.iter().any(|id| id == container.id()))
+        }),
         failed: *records.failed.get(),
         undone: records.undone.get().clone(),
         advised: *records.advised.get(),

@@ -54,6 +54,9 @@ pub(super) struct Unfinished {
     /// No job and no container of a newer version has run since the recorded ones have served. Since release 0.13.
     #[serde(default)]
     pub(super) is_untouched: bool,
+    /// The ids of the containers that it replaces, which may be those of an earlier attempt. Since release 0.13.
+    #[serde(default)]
+    pub(super) outgoing: Vec<String>,
 }
 
 impl Records {
