@@ -58,7 +58,7 @@ def test_broken_files_do_not_disturb_a_release_and_a_plain_up_keeps_its_containe
         return services | {"debug": part(web, profiles=["debug"])}
 
     variables = 'output="a $$b \\\\ c\\n\\n"'
-    notes = start(alone(), secrets={"key": {"environment": "output"}})
+    notes = start(with_job(alone()), secrets={"key": {"environment": "output"}})
     notes.layout = layout
     notes.edit("v2")
     (notes.directory / ".env").write_text(variables)

@@ -53,6 +53,9 @@ impl Pause {
             lines.push(format!("{old} stays stopped, because {new} or its job may have changed the data"));
         }
         lines.push(match &self.old {
+            Some(_) if !self.is_old_stopped => {
+                format!("Deploy a fixed version, or remove this one: {rollback_command}")
+            }
             Some(old) => {
                 format!(
                     "Deploy a fixed version. Or, if {old} works with that data, go back: {rollback_command}"

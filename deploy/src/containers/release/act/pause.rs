@@ -27,7 +27,9 @@ pub(super) async fn after_failure(attempt: &mut Attempt<'_>) -> Result<Option<Pa
 
     // A canary that has been ready has ended its migration.
     let may_migrate = pause.keeps_running && attempt.progress != Progress::Ready;
-    if plan.reaction == Reaction::Pause && (may_migrate || (has_run && pause.is_old_stopped)) {
+    let is_risky = may_migrate || (has_run && pause.is_old_stopped);
+    let can_return = pause.old.is_some() || attempt.old.iter().any(Container::is_running);
+    if (plan.reaction == Reaction::Pause && is_risky) || (pause.is_old_stopped && !can_return) {
         if pause.is_old_stopped
             && let Err(error) = retire_old(attempt, &containers).await
         {

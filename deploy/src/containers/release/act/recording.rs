@@ -41,7 +41,12 @@ pub(super) async fn secure_way_back(attempt: &mut Attempt<'_>) -> Result<()> {
         return Ok(());
     }
 
-    attempt.has_run_before |= attempt.way_back.as_ref().is_some_and(|way_back| !way_back.is_untouched);
+    if let Some(way_back) = &mut attempt.way_back {
+        // It has kept serving beside a canary, or an operator has started it again.
+        way_back.is_untouched |=
+            attempt.old.iter().any(|old| old.is_running() && way_back.previous.describes(old));
+        attempt.has_run_before |= !way_back.is_untouched;
+    }
     let Attempt { records, way_back, .. } = attempt;
     if let Some(Unfinished { previous, .. }) = overtaken {
         // The version of an unfinished release has served. If this one fails too, `--rollback` must still reach the one before.
