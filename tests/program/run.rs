@@ -7,6 +7,7 @@ mod readiness;
 mod releases;
 mod sidecar;
 mod worker;
+mod wrappers;
 
 use std::ffi::OsString;
 use std::io::Write;

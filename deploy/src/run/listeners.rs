@@ -64,6 +64,12 @@ pub(super) fn has_connections(port: Port) -> bool {
     sockets.any(|socket| socket.state == TcpState::Established && socket.local_address.port() == port.get())
 }
 
+/// Returns whether one of these sockets is a TCP socket.
+pub(super) fn includes_tcp(sockets: &HashSet<u64>) -> bool {
+    !sockets.is_empty()
+        && [tcp(), tcp6()].into_iter().flatten().flatten().any(|socket| sockets.contains(&socket.inode))
+}
+
 fn listening() -> impl Iterator<Item = TcpNetEntry> {
     [tcp(), tcp6()].into_iter().flatten().flatten().filter(|socket| socket.state == TcpState::Listen)
 }

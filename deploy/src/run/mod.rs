@@ -2,15 +2,15 @@
 //!
 //! [`service`] keeps the node registered while the program serves, which [`probe`], [`recheck`], [`listeners`] and [`traffic`] find out, at
 //! one of its [`hosts`], a [`port`] and a [`health_check`]. [`program`] starts the program and forwards [`signals`] to it, and [`shutdown`]
-//! stops its process [`tree`], also behind [`npm`]. [`standing`] notices when its version has lost. [`readiness`] informs systemd.
+//! stops its process [`tree`], also behind [`wrappers`] and a script's [`trap`]. [`standing`] notices when its version has lost. [`readiness`] informs systemd.
 //! [`short_runs`] finds the crashes that an exit code hides.
 //! A sidecar runs only the [`service`], for a server that something else starts and stops. A worker has no service.
 
 pub mod config;
+mod descendant;
 pub(crate) mod health_check;
 mod hosts;
 mod listeners;
-mod npm;
 pub(crate) mod port;
 pub(crate) mod probe;
 mod program;
@@ -22,7 +22,9 @@ mod shutdown;
 mod signals;
 pub(crate) mod standing;
 mod traffic;
+mod trap;
 mod tree;
+mod wrappers;
 
 use std::ffi::OsString;
 use std::io::ErrorKind;

@@ -18,8 +18,9 @@ use nix::sys::signal::{SigHandler, SigSet, Signal, kill, killpg, raise, signal};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpgid, getpgrp, tcgetpgrp, tcsetpgrp};
 
+use super::descendant::{Descendant, Wrapper};
 use super::port::ProgramPort;
-use super::shutdown::{Shutdown, signal_program};
+use super::shutdown::Shutdown;
 use super::tree::Tree;
 use crate::process::{child, exit, notify};
 use crate::run::config::RunConfig;
@@ -128,8 +129,8 @@ impl Program {
     }
 
     pub(super) fn signal(&self, signal: Signal) {
-        if let Some(pid) = self.running_pid() {
-            signal_program(pid, signal);
+        if let Some(Err(error)) = self.running_pid().map(|pid| kill(pid, signal)) {
+            tracing::warn!(%error, "cannot send {signal} to the program");
         }
     }
 
@@ -137,8 +138,9 @@ impl Program {
     /// would exit instead of forwarding it.
     pub(super) fn reload(&self, signal: Signal) {
         let tree = self.tree.read();
+        let can_handle = |process: &Descendant| matches!(process.wrapper, None | Some(Wrapper::Shell));
         let handler =
-            tree.iter().find(|process| process.serves && process.catches(signal) && !process.is_npm());
+            tree.iter().find(|process| process.serves && process.catches(signal) && can_handle(process));
         if handler.is_none_or(|handler| kill(handler.id.pid, signal).is_err()) {
             self.signal(signal);
         }

@@ -7,7 +7,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use tokio::io::unix::AsyncFd;
 
-use super::tree::has_signal;
+use super::descendant::has_signal;
 
 /// Signals that programs handle, and SIGCHLD. gunicorn starts and ends workers at SIGTTIN and SIGTTOU. Ctrl-Z (SIGTSTP) is
 /// not among them: it stops `kenger run` only, and the program continues to serve.

@@ -1,4 +1,4 @@
-//! A server or worker behind npm gets one signal, whether or not that npm forwards signals.
+//! A server or worker behind npm, pnpm or Yarn gets one signal, whether or not that tool forwards signals.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -8,6 +8,7 @@ use nix::sys::signal::Signal;
 
 use super::process_tree::{assert_graceful_stop, for_each, run};
 use super::worker::WORKER;
+use super::wrappers::{KINDS, run_counter};
 use super::{Running, Service};
 use crate::support::{kenger, skip};
 
@@ -50,20 +51,24 @@ process.on('SIGTERM', () => server.close());
 setInterval(() => require('fs').existsSync('stopped') && process.exit(), 50);
 ";
 
-/// Returns the directory with the program `npm` of this version.
-fn install(version: &str) -> Result<PathBuf, String> {
-    let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("npm-{version}"));
+/// Returns the directory with the program of this package and version.
+fn install(name: &str, version: &str) -> Result<PathBuf, String> {
+    let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{version}"));
     fs::create_dir_all(&root).unwrap();
     let lock = File::create(root.join("lock")).unwrap();
     lock.lock().unwrap();
 
     let programs = root.join("node_modules/.bin");
-    if !programs.join("npm").exists() {
+    if !programs.join(name).exists() {
         let mut npm = Command::new("npm");
         npm.args(["install", "--no-save", "--no-audit", "--no-fund", "--prefix"]).arg(&root);
-        let output = npm.arg(format!("npm@{version}")).output().map_err(|error| format!("npm: {error}"))?;
+        let output =
+            npm.arg(format!("{name}@{version}")).output().map_err(|error| format!("npm: {error}"))?;
         if !output.status.success() {
-            return Err(format!("cannot install npm {version}: {}", String::from_utf8_lossy(&output.stderr)));
+            return Err(format!(
+                "cannot install {name} {version}: {}",
+                String::from_utf8_lossy(&output.stderr)
+            ));
         }
     }
     Ok(programs)
@@ -72,7 +77,7 @@ fn install(version: &str) -> Result<PathBuf, String> {
 /// Runs the cases with each npm. `test` gets the value of `PATH`, and the case.
 fn with_each_npm(name: &str, cases: &[&str], test: impl Fn(&str, &str) + Sync) {
     let own = std::env::var("PATH").unwrap();
-    let old = OLD_VERSIONS.iter().map(|version| Ok(format!("{}:{own}", install(version)?.display())));
+    let old = OLD_VERSIONS.iter().map(|version| Ok(format!("{}:{own}", install("npm", version)?.display())));
     match old.chain([Ok(own.clone())]).collect::<Result<Vec<_>, String>>() {
         Ok(paths) => paths.iter().for_each(|path| for_each(cases, |case| test(path, case))),
         Err(reason) => skip(name, &reason),
@@ -257,4 +262,30 @@ fn a_script_that_has_not_started_its_server_is_stopped() {
         running.signal(Signal::SIGTERM);
         assert_eq!(running.exit_code(), Some(143));
     });
+}
+
+#[test]
+fn pnpm_and_yarn_let_a_program_finish_after_one_signal() {
+    for (name, version) in [("pnpm", "10.34.11"), ("pnpm", "12.31.0"), ("yarn", "1.22.22")] {
+        let path = match install(name, version) {
+            Ok(programs) => format!("{}:{}", programs.display(), std::env::var("PATH").unwrap()),
+            Err(reason) => return skip("pnpm_and_yarn_let_a_program_finish_after_one_signal", &reason),
+        };
+        for_each(&["$PROGRAM; true", "exec $PROGRAM"], |script| {
+            for kind in KINDS {
+                let service = Service::new();
+                let package = serde_json::json!({ "scripts": { "start": script } });
+                fs::write(service.directory.path().join("package.json"), package.to_string()).unwrap();
+
+                let mut command = run_counter(&service, kind, &format!("exec {name} start"));
+                command.env("PATH", &path).env("XDG_DATA_HOME", service.directory.path());
+                let mut running = Running::start(command);
+                running.line("program runs");
+                running.signal(Signal::SIGTERM);
+                let received = running.line("program got");
+                assert_eq!(received, "program got SIGTERM, its child 0", "{kind} of {name} {version}");
+                running.exit_code();
+            }
+        });
+    }
 }

@@ -141,6 +141,6 @@ fn a_helper_process_is_stopped_after_the_server() {
     running.line("server listens");
     running.signal(Signal::SIGTERM);
     running.line("server exits");
-    assert!(running.line("sent SIGTERM").contains("sleep"));
+    assert!(running.line("sleep").contains("sent SIGTERM"));
     running.exit_code();
 }

@@ -44,6 +44,8 @@ const DEFAULT: &[&str] = &[
     "kenger::program dev::readme::",
     "kenger::program gateway::a_gateway_follows_",
     "kenger::program gateway::sighup_applies_",
+    // Stop signals.
+    "kenger::program run::wrappers::",
     // `cluster status`.
     "kenger::program kengerctl::registry::the_status_",
 ];
@@ -57,6 +59,7 @@ const ALL: &[&str] = &[
     "kenger::program auto_rollout::queries::prometheus_",
     "kenger::program dev::lua::the_lua_module_of_the_original_system_",
     "kenger::program monitoring::prometheus_has_data_",
+    "kenger::program run::npm::pnpm_and_yarn_",
     // They compute for long, and mostly measure.
     "jepsen-tests::process read_storms::heartbeats_",
     "kenger-gateway::it check_load::the_stable_version_is_asked_once_",
