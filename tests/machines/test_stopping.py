@@ -1,11 +1,11 @@
-"""A program gets its stop signal, so a release with `--stop-first` does not wait for systemd's timeout."""
+"""A program gets one stop signal, so a release with `--stop-first` lets it save, and does not hang."""
 
 import json
 import shutil
 from pathlib import Path
 
 import pytest
-from lab import HOST, Lab, Machine, run
+from lab import HOST, Lab, Machine, eventually, run
 from test_app import STATE, deploy, serves, upload
 from test_habits import warnings
 
@@ -19,10 +19,18 @@ process.once('SIGTERM', () => setTimeout(() => {
     process.exit();
 }, 1000));
 """
-STUBBORN = """
-import runpy, signal, sys
-remaining = [sys.exit, str, str]
-signal.signal(signal.SIGTERM, lambda *_: remaining.pop()(0))
+# Its shutdown outlasts every delay of `kenger deploy`. A second signal kills it.
+SLOW_SAVE = """
+import os, runpy, signal, time
+
+def save(*_):
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    time.sleep(12)
+    with open(os.environ["STATE_DIRECTORY"] + "/saved", "a") as file:
+        file.write(os.getcwd())
+    os._exit(0)
+
+signal.signal(signal.SIGTERM, save)
 runpy.run_path("app.py")
 """
 
@@ -45,8 +53,15 @@ def test_a_server_behind_an_npm_that_drops_signals(lab: Lab) -> None:
     serves(machine, "v2")
 
 
-def test_a_program_that_needs_three_signals_gets_one_warning(machine: Machine) -> None:
-    machine.write("/srv/shop/stubborn.py", STUBBORN)
-    deploy(machine, "v1", "--stop-first --drain-timeout 1s -- python3 ../stubborn.py")
-    [warning] = warnings(deploy(machine, "v2"))
+@pytest.mark.parametrize("old_drain", ["1s", "1h"])
+def test_a_program_with_an_open_stream_gets_one_signal(machine: Machine, old_drain: str) -> None:
+    machine.write("/srv/shop/slow_save.py", SLOW_SAVE)
+    deploy(machine, "v1", f"--stop-first --drain-timeout {old_drain} -- python3 ../slow_save.py")
+    serves(machine, "v1")
+    machine.sh(f"curl -skN https://{HOST}/download > /var/tmp/stream 2>&1 &")
+    eventually("the stream is open", lambda: machine.sh("cat /var/tmp/stream").startswith("."))
+
+    [warning] = warnings(deploy(machine, "v2", "--drain-timeout 1s"))
     assert "has not stopped within 1s" in warning
+    assert machine.sh(f"cat {STATE}/saved") == "/srv/shop/v1"
+    serves(machine, "v2")

@@ -3,11 +3,12 @@
 //! [`service`] keeps the node registered while the program serves, which [`probe`], [`recheck`], [`listeners`] and [`traffic`] find out, at
 //! one of its [`hosts`], a [`port`] and a [`health_check`]. [`program`] starts the program and forwards [`signals`] to it, and [`shutdown`]
 //! stops its process [`tree`], also behind [`wrappers`] and a script's [`trap`]. [`standing`] notices when its version has lost. [`readiness`] informs systemd.
-//! [`short_runs`] finds the crashes that an exit code hides.
+//! [`short_runs`] finds the crashes that an exit code hides. [`drain`] lets a deployment cut a drain short.
 //! A sidecar runs only the [`service`], for a server that something else starts and stops. A worker has no service.
 
 pub mod config;
 mod descendant;
+pub(crate) mod drain;
 pub(crate) mod health_check;
 mod hosts;
 mod listeners;
@@ -42,6 +43,7 @@ use tokio_util::sync::CancellationToken;
 use crate::process::signals::SAME_REQUEST;
 use crate::process::{env, exit, notify};
 use config::{PortChoice, RunConfig};
+use drain::END_DRAIN;
 use port::ProgramPort;
 use program::Program;
 use service::Service;
@@ -257,6 +259,11 @@ async fn supervise(
                     program.stop(signal);
                     requested_at = Some(Instant::now());
                     continue;
+                }
+                (END_DRAIN, _) => {
+                    if drain.is_cancelled() && !program.is_stopping() {
+                        program.stop(stop_signal);
+                    }
                 }
                 (Signal::SIGHUP | Signal::SIGUSR1 | Signal::SIGUSR2, _) => program.reload(signal),
                 _ => program.signal(signal),

@@ -8,11 +8,13 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use tokio::io::unix::AsyncFd;
 
 use super::descendant::has_signal;
+use super::drain::END_DRAIN;
 
-/// Signals that programs handle, and SIGCHLD. gunicorn starts and ends workers at SIGTTIN and SIGTTOU. Ctrl-Z (SIGTSTP) is
+/// Signals that programs handle, and two for `kenger run`. gunicorn starts and ends workers at SIGTTIN and SIGTTOU. Ctrl-Z (SIGTSTP) is
 /// not among them: it stops `kenger run` only, and the program continues to serve.
-const HANDLED: [Signal; 10] = [
+const HANDLED: [Signal; 11] = [
     Signal::SIGCHLD,
+    END_DRAIN,
     Signal::SIGTERM,
     Signal::SIGINT,
     Signal::SIGHUP,

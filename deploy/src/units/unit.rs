@@ -16,13 +16,14 @@ use crate::Result;
 use crate::machine::layout::Layout;
 use crate::machine::systemd;
 use crate::process::terminal::warn;
+use crate::run::drain;
 use crate::run::port::PortOwner;
 
 /// Interval between looks at a unit.
 pub(super) const STATE_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a command waits for a version that has lost to finish its requests.
 pub(super) const DRAIN_PATIENCE: Duration = Duration::from_secs(30);
-/// Interval between stop signals. `kenger run` skips the drain at the second one.
+/// How long a program may take to exit after its drain, before a warning. Also the interval between signals.
 const SIGNAL_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
@@ -149,24 +150,28 @@ impl Unit {
         self.is_running().await
     }
 
-    /// Waits for `stopped`, and ends the drain after `limit`.
+    /// Waits for `stopped`, and ends the drain after `limit`. The program gets no second signal: systemd kills one that hangs.
     async fn limit_drain(&self, limit: Duration, stopped: impl Future<Output = Result<()>>) -> Result<()> {
+        let may_have_lost = matches!(self.state().await?, UnitState::Stopping);
         let mut stopped = pin!(stopped);
-        let mut patience = limit + SIGNAL_INTERVAL;
-        let mut has_warned = false;
-        loop {
-            if let Ok(result) = timeout(patience, &mut stopped).await {
+        if let Ok(result) = timeout(limit + SIGNAL_INTERVAL, &mut stopped).await {
+            return result;
+        }
+
+        warn(&format!(
+            "{self} has not stopped within {limit:?}; ending its drain, and waiting for the program to exit"
+        ));
+        let name = self.to_string();
+        let [pid] = systemd::properties(&name, ["MainPID"]).await?;
+        for signal in drain::signals_to_end(pid.parse().unwrap_or_default(), limit, may_have_lost) {
+            // Fails if it has just exited.
+            let _ =
+                systemd::systemctl(&["kill", "--kill-who=main", "--signal", signal.as_str(), &name]).await;
+            if let Ok(result) = timeout(SIGNAL_INTERVAL, &mut stopped).await {
                 return result;
             }
-            // Fails if it has just exited.
-            let is_signalled =
-                systemd::systemctl(&["kill", "--kill-who=main", &self.to_string()]).await.is_ok();
-            if is_signalled && !has_warned {
-                has_warned = true;
-                warn(&format!("{self} has not stopped within {limit:?}; ending its remaining requests"));
-            }
-            patience = SIGNAL_INTERVAL;
         }
+        stopped.await
     }
 
     /// Returns true if it starts at boot.

@@ -125,3 +125,14 @@ fn a_launcher_that_restarts_its_program_is_stopped() {
     assert_eq!(running.line("program got"), ONE_SIGTERM);
     assert!(running.exit_code().is_some());
 }
+
+#[test]
+fn the_request_to_end_a_drain_is_no_second_signal() {
+    let service = Service::new();
+    let mut running = start(&service, "server", "exec $PROGRAM");
+    running.signal(Signal::SIGTERM);
+    running.line("sent SIGTERM");
+    running.signal(Signal::SIGURG);
+    assert_eq!(running.line("program got"), ONE_SIGTERM);
+    assert_eq!(running.exit_code(), Some(0));
+}
