@@ -175,7 +175,7 @@ def test_a_named_check_runs_although_the_health_check_is_a_connection(start, ken
         ("web", "share:/srv"),
         ("worker", "share:/new"),
         ("worker", "foreign:/srv"),
-        ("worker", {"type": "bind", "source": "/no/such/directory", "target": "/srv"}),
+        ("worker", {"type": "bind", "source": "./missing", "target": "/srv", "bind": {"create_host_path": False}}),
     ],
     ids=["driver", "driver of a worker", "external", "bind"],
 )

@@ -43,14 +43,16 @@ pub(super) async fn test(attempt: &Attempt<'_>) -> Result<()> {
     })
 }
 
-/// Returns a mount of the same source that neither fills a volume nor creates a directory.
+/// Returns a mount of the same source that fills no volume, or `None` if the source cannot be missing.
 fn harmless(volume: &Volume, index: usize) -> Option<Value> {
     // The model escapes this character.
     let source = volume.source.as_ref()?.replace('$', "$$");
     let mut mount = json!({"type": volume.kind, "source": source, "target": format!("/kenger/{index}")});
     match volume.kind.as_str() {
         "volume" => mount["volume"] = json!({"nocopy": true}),
-        "bind" if volume.needs_host_path() => {}
+        // Without options, it depends on the release of Compose whether the directory is created.
+        "bind" if volume.bind.is_none() => {}
+        "bind" if volume.bind.as_ref()?.create_host_path == Some(false) => mount["bind"] = json!(volume.bind),
         _ => return None,
     }
     Some(mount)

@@ -28,7 +28,8 @@ impl Scope {
                 Role::OneShot => !is_up_to_date || !has_succeeded(situation, name),
                 Role::Undeclared => would_be_created(situation, name),
                 Role::Worker | Role::Dependency => {
-                    reason == Reason::ChangedWithRelease || (!is_up_to_date && situation.is_outdated(name))
+                    // A dry run that has failed, as for a missing volume, confirms nothing.
+                    reason == Reason::ChangedWithRelease || (!is_up_to_date && !situation.is_current(name))
                 }
             };
             parts.insert(name.to_owned(), Part { role, reason, changes });

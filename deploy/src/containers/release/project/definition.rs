@@ -125,13 +125,13 @@ pub(crate) struct Volume {
     read_only: bool,
     #[serde(rename = "volume")]
     pub(crate) options: VolumeOptions,
-    bind: Option<BindOptions>,
+    pub(crate) bind: Option<BindOptions>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-struct BindOptions {
+pub(crate) struct BindOptions {
     /// Its default depends on the release of Compose.
-    create_host_path: Option<bool>,
+    pub(crate) create_host_path: Option<bool>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -144,11 +144,6 @@ pub(crate) struct VolumeOptions {
 impl Volume {
     pub(crate) fn is_anonymous(&self) -> bool {
         self.kind == "volume" && self.source.is_none()
-    }
-
-    /// Returns true if Compose would not create the source of a bind mount.
-    pub(crate) fn needs_host_path(&self) -> bool {
-        self.bind.as_ref().is_none_or(|bind| bind.create_host_path == Some(false))
     }
 
     pub(crate) fn is_writable_data(&self) -> bool {
