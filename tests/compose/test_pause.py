@@ -4,8 +4,8 @@ import os
 import signal
 
 import pytest
-from notes import NAMED, SERVE, alone, with_database, with_job
-from parts import name_of, runs
+from notes import MIGRATE, NAMED, ONE_SHOT, SERVE, alone, with_database, with_job
+from parts import name_of, part, runs
 from stack import docker
 
 #: Each version fits the data to its own model, as Sequelize's `sync({alter: true})` does. v2 then lacks a variable.
@@ -31,20 +31,28 @@ def test_the_old_version_does_not_erase_what_the_new_one_has_renamed(start):
 
 
 def test_after_a_failed_job_only_a_rollback_starts_the_old_version(start):
-    notes = start(with_job(with_database(restart="always")))
+    def layout(job):
+        base = with_job(with_database(restart="always"), job)
+        return lambda web: base(web) | {"init": part(web, command="true", **ONE_SHOT)}
+
+    notes = start(layout(MIGRATE))
     notes.edit("v2", "migration")
     assert "The site is down" in notes.release(code=75)
     assert running(notes) == {"db"}
 
     # Neither does a further version that fails before it runs, nor `docker compose restart`.
-    notes.layout = with_job(with_database(restart="always"), "/no/such/program")
+    notes.layout = layout("/no/such/program")
     notes.edit("v3")
     assert "stays stopped" in notes.release(code=75)
-    assert "v1" not in [name_of(notes, service) for service in ["web", "worker"]]
+    assert "v1" not in [name_of(notes, service) for service in ["web", "worker", "init"]]
 
     notes.release("--rollback")
     assert notes.kenger.request(notes.namespace) == (200, "v1")
-    assert (name_of(notes, "worker"), running(notes), notes.ids("migrate")) == ("v1", {"db", "web", "worker"}, set())
+    assert (name_of(notes, "worker"), running(notes), notes.ids("migrate", "init")) == (
+        "v1",
+        {"db", "web", "worker"},
+        set(),
+    )
     assert notes.inspect(".HostConfig.RestartPolicy.Name") == "always"
 
 

@@ -5,7 +5,7 @@ use super::{creation, dependencies, images, one_shots};
 use crate::Result;
 use crate::containers::container::Container;
 use crate::containers::release::plan::role::Role;
-use crate::containers::release::plan::{DATA_WARNING, Reaction};
+use crate::containers::release::plan::{DATA_WARNING, Plan, Reaction};
 use crate::containers::release::project::definition::Order;
 use crate::driver::Pause;
 use crate::process::terminal::warn;
@@ -64,12 +64,10 @@ fn name_waiting_companions(attempt: &Attempt<'_>) {
 fn has_run(attempt: &Attempt<'_>, containers: &[Container]) -> bool {
     let Attempt { plan, seen, .. } = attempt;
     let has_run = |container: &Container| {
-        let role = plan.parts.get(container.service()).map(|part| part.role);
         match seen.containers.iter().find(|before| before.id() == container.id()) {
             // The engine also restarts the old version's servers.
             Some(before) if before.has_started() => {
-                matches!(role, Some(Role::Job | Role::OneShot))
-                    && before.started_at() != container.started_at()
+                runs_once(plan, container.service()) && before.started_at() != container.started_at()
             }
             _ => container.has_started(),
         }
@@ -81,15 +79,20 @@ fn has_run(attempt: &Attempt<'_>, containers: &[Container]) -> bool {
     attempt.has_run_before || attempt.has_run_hooks || containers.iter().filter(is_part).any(has_run)
 }
 
+fn runs_once(plan: &Plan, service: &str) -> bool {
+    plan.parts.get(service).is_some_and(|part| matches!(part.role, Role::Job | Role::OneShot))
+}
+
 /// Leaves the project as a failed `docker compose up` does: each stopped container of the old version gives way to one that is only
-/// created. Otherwise `docker compose restart` would start the old version. The records can bring it back.
+/// created. Otherwise `docker compose restart` would start the old version, or its jobs. The records can bring it back.
 async fn retire_old(attempt: &mut Attempt<'_>, containers: &[Container]) -> Result<()> {
     let service = attempt.service();
     let Some(way_back) = &attempt.way_back else { return Ok(()) };
-    let recorded = way_back.previous.with_companions(service.name).map(|(name, _)| name.to_owned());
-    let recorded = recorded.filter(|name| attempt.plan.created().any(|created| created == name));
+    let recorded = Vec::from_iter(way_back.previous.with_companions(service.name).map(|(name, _)| name));
+    let plan = attempt.plan;
+    let may_go = |name: &&String| recorded.contains(&name.as_str()) || runs_once(plan, name);
 
-    for name in service.project.in_start_order(recorded) {
+    for name in service.project.in_start_order(plan.created().filter(may_go).cloned()) {
         let own = containers.iter().filter(|container| container.is_replica() && container.service() == name);
         let own = Vec::from_iter(own.cloned());
         let is_stopped_old =
