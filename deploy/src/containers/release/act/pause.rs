@@ -35,7 +35,7 @@ pub(super) async fn after_failure(attempt: &mut Attempt<'_>) -> Result<Option<Pa
         {
             warn(&format!("`docker compose start` would start the old version: {}", error.describe().0));
         }
-        if may_migrate {
+        if is_active && attempt.progress != Progress::Ready {
             name_waiting_companions(attempt);
         }
         return Ok(Some(pause));
