@@ -8,7 +8,6 @@ use std::sync::OnceLock;
 
 use clap::{Args, FromArgMatches};
 use kenger_types::HealthPath;
-use kenger_types::inventory::SettingsDifference;
 
 use super::cleanup::RELEASES_KEPT;
 use super::definition::{Definition, Invocation, PORT_FLAGS};
@@ -50,8 +49,8 @@ pub(super) struct Settings {
     pub(super) commands: CommandFlags,
     #[command(flatten)]
     pub(super) lifecycle: LifecycleFlags,
-    /// The program and its arguments. It must listen on the port in the variable PORT. Without it, the command, variables and
-    /// settings of the current version are reused. A first version may have only workers
+    /// The program and its arguments [default: those of the current version]. It must listen on the port in the variable PORT.
+    /// Variables and other settings are reused either way. A first version may have only workers
     #[arg(value_name = "PROGRAM", last = true)]
     pub(super) program: Vec<OsString>,
     /// Whether a reused command runs the previous version's program, wherever its links lead now.
@@ -101,21 +100,24 @@ impl Settings {
         let mut links = Vec::from_iter(location.link.clone());
         links.extend(previous.into_iter().flat_map(|previous| inherited_links(previous, &directory)));
 
-        let mut definition = match (self.program.split_first(), previous) {
-            (None, Some(previous)) => {
-                let previous = installed::definition(previous, registry)?;
-                let releases = Release::all(&unit.namespace)?;
-                let versions = Vec::from_iter(releases.into_iter().map(|release| release.directory));
-                self.reuse(previous, unit, directory, &links, &versions)?
+        let versions =
+            Vec::from_iter(Release::all(&unit.namespace)?.into_iter().map(|release| release.directory));
+        let old = match previous.map(|previous| installed::definition(previous, registry)) {
+            // A unit that cannot be read must not prevent its replacement.
+            Some(Err(error)) if !self.program.is_empty() => {
+                warn(&format!("no variables or settings are reused: {}", error.describe().0));
+                None
             }
-            (words, _) => Definition {
+            old => old.transpose()?,
+        };
+        let has_command = !self.program.is_empty() || (previous.is_none() && self.commands.adds_worker());
+        let recovered = if has_command { find_recovered(&unit, previous.is_none())? } else { None };
+
+        let mut definition = match old.clone().filter(|_| recovered.is_none()) {
+            Some(old) => self.reuse(old, unit, directory, &links, &versions)?,
+            None => Definition {
                 unit,
-                invocation: Invocation {
-                    arguments: words.map(|(_, arguments)| arguments.to_vec()).unwrap_or_default(),
-                    search_path: env::var_os("PATH").unwrap_or_else(|| "/usr/local/bin:/usr/bin:/bin".into()),
-                    health_path: registry.default_health_path().await?.filter(|_| words.is_some()),
-                    ..Invocation::default()
-                },
+                invocation: Invocation { search_path: shell_search_path(), ..Invocation::default() },
                 directory,
                 variables: Vec::new(),
                 endpoints: registry.endpoints(),
@@ -123,32 +125,37 @@ impl Settings {
             },
         };
 
-        if let Some(name) = self.program.first() {
+        if let Some((name, arguments)) = self.program.split_first() {
+            if !definition.has_port() {
+                definition.invocation.health_path = registry.default_health_path().await?;
+            }
             definition.invocation.set_program(Program::find(name, &definition.directory, &links)?);
+            definition.invocation.arguments = arguments.to_vec();
+            definition.invocation.search_path = shell_search_path();
         }
 
         // Always kept, because two instances could corrupt the data.
         definition.lifecycle.stop_first = previous.is_some_and(|previous| previous.lifecycle.stop_first);
-        if !self.program.is_empty() || (previous.is_none() && self.commands.adds_worker()) {
-            self.inherit_after_restore(&mut definition)?;
+        if let Some(recovered) = recovered {
+            say(&format!(
+                "keeping the recovered variables and settings of {}, unless a flag such as --unset changes them",
+                recovered.version
+            ));
+            self.inherit(recovered, &mut definition)?;
         }
         definition.adopt_links(links);
         self.apply(&mut definition)?;
         definition.check()?;
         definition.invocation.assets_from = self.earlier_directories(&definition)?;
 
-        // A unit that cannot be read must not prevent its replacement.
-        if let Some(previous) = previous.and_then(|previous| installed::definition(previous, registry).ok()) {
-            self.warn_of_differences(&previous, &definition);
-            warn_of_links_to(&previous, &definition);
-            if let Some(warning) = link_warnings::inherited_program(&previous, &definition) {
+        if let Some(old) = &old {
+            warn_of_links_to(old, &definition);
+            self.warn_of_earlier_directories(&definition)?;
+            if let Some(warning) = link_warnings::inherited_program(old, &definition) {
                 warn(&warning);
             }
         } else if definition.links().is_empty() {
             warn_of_links_to_siblings(&definition);
-        }
-        if self.program.is_empty() {
-            warn_of_earlier_directories(&definition)?;
         }
         if !self.program.is_empty() || previous.is_none() {
             link_warnings::missing_dir(&definition).iter().for_each(|warning| warn(warning));
@@ -169,12 +176,13 @@ impl Settings {
     ) -> Result<Definition> {
         // Such a path may be code, which must move, or data, which must not. A common parent is neither version's own.
         let arguments = previous.invocation.arguments.join(" ".as_ref());
-        if !directory.starts_with(&previous.directory)
+        if self.program.is_empty()
+            && !directory.starts_with(&previous.directory)
             && mentions(&arguments.to_string_lossy(), &previous.directory)
         {
             return Err(CommandError::Usage(format!(
                 "the command of {} names its own directory, and would use the old files: {}\nRepeat it after `--` with \
-                 relative paths, and with its variables and workers",
+                 relative paths",
                 previous.unit.version,
                 previous.command()
             )));
@@ -189,6 +197,7 @@ impl Settings {
             _ => path.to_owned(),
         };
         let program = match previous.invocation.program_as_typed() {
+            _ if !self.program.is_empty() => None,
             Some(_)
                 if self.keeps_program
                     && previous.invocation.program.as_deref().is_some_and(is_executable) =>
@@ -211,28 +220,16 @@ impl Settings {
         }
         invocation.env_files.relocate(moved);
         let definition = Definition { unit, directory, invocation, ..previous };
-        say(&format!(
-            "reusing the command and variables of {} in {}: {}",
-            previous.unit.version,
-            definition.directory.display(),
-            definition.command()
-        ));
+        let version = &previous.unit.version;
+        say(&match self.program.is_empty() {
+            true => format!(
+                "reusing the command and variables of {version} in {}: {}",
+                definition.directory.display(),
+                definition.command()
+            ),
+            false => format!("reusing the variables and settings of {version}"),
+        });
         Ok(definition)
-    }
-
-    /// A new command usually starts from nothing. After a restore, that would drop the only copy of the variables from backups.
-    fn inherit_after_restore(&self, definition: &mut Definition) -> Result<()> {
-        let Unit { namespace, version, .. } = &definition.unit;
-        let has_served = |release: &Release| release.version != *version && release.outcome.is_good();
-        let is_first = !Release::all(namespace)?.iter().any(has_served);
-        let recovery = Recovery { layout: &Layout::System, namespace };
-        let Some(recovered) = recovery.find(version, is_first)? else { return Ok(()) };
-
-        say(&format!(
-            "keeping the recovered variables and settings of {}, unless a flag such as --unset changes them",
-            recovered.version
-        ));
-        self.inherit(recovered, definition)
     }
 
     fn inherit(&self, recovered: RecoveredVersion, definition: &mut Definition) -> Result<()> {
@@ -340,7 +337,9 @@ impl Settings {
         definition.variables = environment::merge(variables);
 
         if let Some(user) = &self.user {
-            definition.invocation.user = Some(resolve::unprivileged_user(user)?);
+            let is_default = *user == names::user(&definition.unit.namespace);
+            definition.invocation.user =
+                (!is_default).then(|| resolve::unprivileged_user(user)).transpose()?;
         }
         definition.invocation.health_path =
             self.health_path.clone().or(definition.invocation.health_path.take());
@@ -350,16 +349,39 @@ impl Settings {
         Ok(())
     }
 
-    fn warn_of_differences(&self, old: &Definition, new: &Definition) {
-        let version = &old.unit.version;
-        let dropped = SettingsDifference::between(&old.settings(), &new.settings()).removed;
-        if !dropped.is_empty() && !self.program.is_empty() {
-            warn(&format!(
-                "this drops {} of {version}; a deployment without `-- PROGRAM` keeps them",
-                dropped.join(", ")
-            ));
+    /// Reused settings keep naming a directory that will be deleted.
+    fn warn_of_earlier_directories(&self, new: &Definition) -> Result<()> {
+        let remedy =
+            if new.is_file_server() { "; --immutable serves earlier assets automatically" } else { "" };
+        let mut settings = new.settings();
+        if !self.program.is_empty() {
+            settings.remove("-- PROGRAM");
         }
+
+        for Release { directory, version, .. } in Release::all(&new.unit.namespace)? {
+            let sibling = Path::new("..").join(directory.file_name().unwrap_or_default());
+            for (name, text) in &settings {
+                if !new.directory.starts_with(&directory)
+                    && (mentions(text, &directory) || mentions(text, &sibling))
+                {
+                    warn(&format!(
+                        "{name} still refers to {}, the directory of {version}{remedy}",
+                        directory.display()
+                    ));
+                }
+            }
+        }
+        Ok(())
     }
+}
+
+/// Returns the settings from a backup that a new command begins with, instead of those of the current version.
+fn find_recovered(unit: &Unit, is_first: bool) -> Result<Option<RecoveredVersion>> {
+    Recovery { layout: &Layout::System, namespace: &unit.namespace }.find(&unit.version, is_first)
+}
+
+fn shell_search_path() -> OsString {
+    env::var_os("PATH").unwrap_or_else(|| "/usr/local/bin:/usr/bin:/bin".into())
 }
 
 fn inherited_links(previous: &Release, directory: &Path) -> Vec<Link> {
@@ -380,25 +402,6 @@ fn warn_of_links_to(old: &Definition, new: &Definition) {
             ));
         }
     }
-}
-
-/// Reused settings keep naming a directory that will be deleted.
-fn warn_of_earlier_directories(new: &Definition) -> Result<()> {
-    let remedy = if new.is_file_server() { "; --immutable serves earlier assets automatically" } else { "" };
-    for Release { directory, version, .. } in Release::all(&new.unit.namespace)? {
-        let sibling = Path::new("..").join(directory.file_name().unwrap_or_default());
-        for (name, text) in new.settings() {
-            if !new.directory.starts_with(&directory)
-                && (mentions(&text, &directory) || mentions(&text, &sibling))
-            {
-                warn(&format!(
-                    "{name} still refers to {}, the directory of {version}{remedy}",
-                    directory.display()
-                ));
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Returns true if the text has this directory, or a path in it.
