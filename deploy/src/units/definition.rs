@@ -118,10 +118,6 @@ impl Definition {
         warnings
     }
 
-    pub(super) fn env_file_warnings(&self) -> Vec<String> {
-        self.invocation.env_files.warnings(&self.unit.namespace, &self.variables)
-    }
-
     /// Explains a failure that a runtime of nvm, pyenv or uv may have caused.
     pub(super) fn hidden_runtime_hint(&self) -> Option<String> {
         let programs = RUNTIMES.iter().filter_map(|name| {

@@ -1,51 +1,160 @@
-//! Remembers the `--env-file`s of a version, to warn when they and its variables have drifted apart.
+//! Remembers what the `--env-file`s of a version had when they were read, so that the next version can apply what has changed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
-use kenger_types::NamespaceName;
-use kenger_types::text::shell_word;
+use nix::libc::S_IWOTH;
+use nix::unistd::geteuid;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::environment::{self, Variable};
+use crate::Result;
 
 /// A script may pass another temporary file each time. The oldest are forgotten.
 const FILES_MAX: usize = 32;
 /// These paths mean something else in each process.
 const DESCRIPTORS: [&str; 3] = ["/dev/stdin", "/dev/fd", "/proc"];
 
-/// Stored as JSON, in the order in which they were read.
+/// Stored as JSON. A later file overrides an earlier one.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct EnvFiles(Vec<EnvFile>);
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct EnvFile {
     path: PathBuf,
     is_expanded: bool,
     /// The SHA-256 of each value as it was written. An override or an expansion is thus no change.
     digests: BTreeMap<String, String>,
-    /// The variables that have their value from this file, even if it no longer has them.
+    /// The variables that have their value from this file.
     supplied: BTreeSet<String>,
 }
 
-impl EnvFiles {
-    /// Records that a file was read for the version in `directory`.
-    pub(super) fn record(
-        &mut self,
-        path: &Path,
-        directory: &Path,
-        variables: &[Variable],
-        is_expanded: bool,
-    ) {
-        variables.iter().for_each(|variable| self.disown(&variable.name));
-        let Some(path) = lasting_path(path, directory) else { return };
+/// Which files a command reads.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Scope {
+    /// The remembered and the named ones. A line that has not changed leaves an override alone.
+    All,
+    /// Only the named ones, all of whose lines apply.
+    Named,
+}
 
-        let digests: BTreeMap<_, _> =
-            variables.iter().map(|variable| (variable.name.clone(), digest(variable))).collect();
-        let same = self.0.extract_if(.., |file| file.path.canonicalize().ok() == path.canonicalize().ok());
-        let supplied = same.flat_map(|file| file.supplied).chain(digests.keys().cloned()).collect();
-        self.0.push(EnvFile { path, is_expanded, digests, supplied });
+/// The files as they are now.
+#[derive(Default)]
+pub(super) struct Reading {
+    /// In the order in which they override each other.
+    pub(super) lines: Vec<Line>,
+    /// The variables whose lines were deleted.
+    pub(super) deleted: BTreeSet<String>,
+    /// The variables that had their values from these files.
+    pub(super) supplied: BTreeSet<String>,
+    /// Remembered files that another user may have put there, and that were not read.
+    pub(super) untrusted: Vec<PathBuf>,
+}
+
+pub(super) struct Line {
+    pub(super) variable: Variable,
+    pub(super) is_expanded: bool,
+    /// The last line with this name is new, or has another value.
+    pub(super) has_changed: bool,
+}
+
+/// A file during a command.
+struct Source {
+    record: EnvFile,
+    /// `None` if it is not read.
+    lines: Option<Vec<Variable>>,
+    is_lasting: bool,
+}
+
+impl EnvFiles {
+    /// Reads the files for the version in `directory`, and remembers their lines. `expands` applies to the `named` ones.
+    pub(super) fn read(
+        &mut self,
+        named: &[PathBuf],
+        expands: bool,
+        directory: &Path,
+        scope: Scope,
+    ) -> Result<Reading> {
+        let known = self.0.iter().filter(|file| scope == Scope::All && file.path.is_file());
+        let earlier: BTreeMap<_, _> = known.flat_map(|file| file.digests.clone()).collect();
+
+        let mut reading = Reading::default();
+        let mut sources = self.sources(named, expands, directory, scope)?;
+        for Source { record, lines, .. } in &mut sources {
+            if lines.is_none() && scope == Scope::All && record.path.is_file() {
+                match may_be_planted(&record.path) {
+                    true => reading.untrusted.push(record.path.clone()),
+                    false => *lines = Some(environment::read(&record.path)?),
+                }
+            }
+            let Some(lines) = lines else { continue };
+
+            reading.supplied.append(&mut record.supplied);
+            let digests = lines.iter().map(|line| (line.name.clone(), digest(line))).collect();
+            let before = std::mem::replace(&mut record.digests, digests);
+            reading.deleted.extend(before.into_keys().filter(|_| scope == Scope::All));
+        }
+
+        let read = || sources.iter().filter_map(|source| Some((&source.record, source.lines.as_ref()?)));
+        let now: BTreeMap<_, _> = read().flat_map(|(record, _)| record.digests.clone()).collect();
+        reading.deleted.extend(reading.supplied.clone());
+        reading.deleted.retain(|name| !now.contains_key(name));
+        for (record, lines) in read() {
+            reading.lines.extend(lines.iter().map(|variable| Line {
+                variable: variable.clone(),
+                is_expanded: record.is_expanded,
+                has_changed: earlier.get(&variable.name) != now.get(&variable.name),
+            }));
+        }
+
+        self.remember(sources, &reading);
+        Ok(reading)
+    }
+
+    /// Reads the named files, and puts them among the remembered ones. For a new version, these keep their order if the flags allow it.
+    fn sources(
+        &self,
+        named: &[PathBuf],
+        expands: bool,
+        directory: &Path,
+        scope: Scope,
+    ) -> Result<Vec<Source>> {
+        let remembered =
+            self.0.iter().cloned().map(|record| Source { record, lines: None, is_lasting: true });
+        let mut sources = Vec::from_iter(remembered);
+
+        let mut last = 0;
+        for given in named {
+            let lines = Some(environment::read(given)?);
+            let path = lasting_path(given, directory);
+            let real = path.as_ref().and_then(|path| path.canonicalize().ok());
+            let known = sources
+                .iter()
+                .position(|other| real.is_some() && other.record.path.canonicalize().ok() == real);
+
+            let record = known.map(|index| sources.remove(index).record).unwrap_or_default();
+            let is_lasting = path.is_some();
+            let record = EnvFile { path: path.unwrap_or_default(), is_expanded: expands, ..record };
+            last = known.filter(|index| scope == Scope::All && *index >= last).unwrap_or(sources.len());
+            sources.insert(last, Source { record, lines, is_lasting });
+        }
+        Ok(sources)
+    }
+
+    fn remember(&mut self, mut sources: Vec<Source>, reading: &Reading) {
+        let applied = reading.lines.iter().filter(|line| reading.applies(line));
+        let applied = BTreeSet::from_iter(applied.map(|line| &line.variable.name));
+
+        let mut unowned = applied.clone();
+        for Source { record, lines, .. } in sources.iter_mut().rev() {
+            record.supplied.retain(|name| !applied.contains(name) && !reading.deleted.contains(name));
+            let own = lines.iter().flatten().filter(|line| unowned.remove(&line.name));
+            record.supplied.extend(own.map(|line| line.name.clone()));
+        }
+
+        self.0 = sources.into_iter().filter(|source| source.is_lasting).map(|source| source.record).collect();
         self.0.drain(..self.0.len().saturating_sub(FILES_MAX));
     }
 
@@ -62,70 +171,22 @@ impl EnvFiles {
             file.path = moved(&file.path);
         }
     }
+}
 
-    /// Compares the files that still exist with the version's `variables`. No warning has a value.
-    pub(super) fn warnings(&self, namespace: &NamespaceName, variables: &[Variable]) -> Vec<String> {
-        let files: Vec<_> = self.0.iter().filter(|file| file.path.is_file()).collect();
-        let mut warnings = Vec::new();
-        for (index, file) in files.iter().enumerate() {
-            let path = file.path.display();
-            let written = match environment::read(&file.path) {
-                Ok(written) => environment::merge(written),
-                Err(error) => {
-                    warnings.push(format!("cannot compare the variables with their --env-file: {error}"));
-                    continue;
-                }
-            };
-
-            let unused = written.iter().filter(|new| {
-                !variables.iter().any(|old| old.name == new.name && old.value == new.value)
-                    && !files[index + 1..].iter().any(|later| later.supplied.contains(&new.name))
-            });
-            let (changed, mut overridden): (Vec<_>, Vec<_>) =
-                unused.partition(|new| file.digests.get(&new.name) != Some(&digest(new)));
-            overridden.retain(|variable| !file.supplied.contains(&variable.name));
-            if let Some(changed) = list(&changed) {
-                let caveat = list(&overridden).map(|names| {
-                    format!(". That also resets {names}, which you have overridden, so update the file first")
-                });
-                warnings.push(format!(
-                    "{path} has new values for {changed}, which are not used; add `{}` to a deployment or to `kenger app set {namespace}`{}",
-                    flags(&files[index..]),
-                    caveat.unwrap_or_default()
-                ));
-            }
-
-            let removed =
-                file.supplied.iter().filter(|name| written.iter().all(|variable| variable.name != **name));
-            let removed: Vec<_> = removed.map(String::as_str).collect();
-            if !removed.is_empty() {
-                warnings.push(format!(
-                    "{path} no longer has {}, which {namespace} still gets; add `--unset {}` to a deployment or to `kenger app set {namespace}`",
-                    removed.join(", "),
-                    removed.join(" --unset ")
-                ));
-            }
-        }
-        warnings
+impl Reading {
+    /// An unchanged line applies unless it was overridden, because it may refer to one that has changed.
+    pub(super) fn applies(&self, line: &Line) -> bool {
+        line.has_changed || self.supplied.contains(&line.variable.name)
     }
 }
 
-fn list(variables: &[&Variable]) -> Option<String> {
-    variables.iter().map(|variable| variable.name.clone()).reduce(|a, b| format!("{a}, {b}"))
-}
-
-/// Returns the flags that read the first file again, and the later ones that override a part of it.
-fn flags(files: &[&EnvFile]) -> String {
-    let mut needed = vec![files[0]];
-    for later in &files[1..] {
-        if needed.iter().any(|file| later.supplied.iter().any(|name| file.digests.contains_key(name))) {
-            needed.push(later);
-        }
-    }
-
-    let paths = needed.iter().map(|file| format!("--env-file {}", shell_word(&file.path.to_string_lossy())));
-    let expansion = needed.iter().any(|file| file.is_expanded).then(|| "--expand-env".to_owned());
-    Vec::from_iter(paths.chain(expansion)).join(" ")
+/// Anyone can create a file in a directory such as /tmp, once the operator's is deleted.
+fn may_be_planted(path: &Path) -> bool {
+    let is_foreign = |entry: &Path| {
+        entry.symlink_metadata().is_ok_and(|entry| ![0, geteuid().as_raw()].contains(&entry.uid()))
+    };
+    let is_public = |directory: &Path| directory.metadata().is_ok_and(|entry| entry.mode() & S_IWOTH != 0);
+    path.ancestors().any(|entry| is_foreign(entry) && entry.parent().is_some_and(is_public))
 }
 
 /// Returns a path by which later commands find the file. Links outside the directory stay, because a rotation may switch them.

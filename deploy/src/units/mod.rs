@@ -47,6 +47,7 @@ mod template;
 mod test_tree;
 mod turn;
 mod unit;
+mod variables;
 
 use std::fs::File;
 use std::process::ExitCode;

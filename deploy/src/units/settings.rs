@@ -11,7 +11,7 @@ use kenger_types::HealthPath;
 
 use super::cleanup::RELEASES_KEPT;
 use super::definition::{Definition, Invocation, PORT_FLAGS};
-use super::environment::{self, Variable};
+use super::env_files::Scope;
 use super::lifecycle::{CommandFlags, Lifecycle, LifecycleFlags};
 use super::links::{self, Link};
 use super::program::{Program, is_executable};
@@ -20,7 +20,8 @@ use super::release::Release;
 use super::repair::warn_of_links_to_siblings;
 use super::resolve::Location;
 use super::unit::Unit;
-use super::{expansion, installed, link_warnings, names, resolve};
+use super::variables::{self, VariableFlags};
+use super::{installed, link_warnings, names, resolve};
 use crate::driver::registry::Registry;
 use crate::machine::layout::Layout;
 use crate::process::terminal::{say, warn};
@@ -53,30 +54,11 @@ pub(super) struct Settings {
     /// Variables and other settings are reused either way. A first version may have only workers
     #[arg(value_name = "PROGRAM", last = true)]
     pub(super) program: Vec<OsString>,
-    /// Whether a reused command runs the previous version's program, wherever its links lead now.
+    /// Set by `kenger app set`: the version runs the previous one's program, wherever its links lead now.
     #[arg(skip)]
-    pub(super) keeps_program: bool,
+    pub(super) keeps_code: bool,
     #[arg(skip)]
     pub(super) location: OnceLock<Location>,
-}
-
-#[derive(Args, Default)]
-pub(super) struct VariableFlags {
-    /// Set the variables in a file of NAME=VALUE lines. The flag can be repeated
-    #[arg(long, value_name = "FILE")]
-    env_file: Vec<PathBuf>,
-    /// Replace `$NAME` and `${NAME}` in the given values by earlier variables, or by the state and cache directories
-    #[arg(long)]
-    expand_env: bool,
-    /// Remove a variable. The flag can be repeated
-    #[arg(long, value_name = "NAME")]
-    unset: Vec<String>,
-}
-
-impl VariableFlags {
-    pub(super) fn can_change(&self, names: &[&str]) -> bool {
-        !self.env_file.is_empty() || self.unset.iter().any(|name| names.contains(&name.as_str()))
-    }
 }
 
 impl Settings {
@@ -160,7 +142,6 @@ impl Settings {
         if !self.program.is_empty() || previous.is_none() {
             link_warnings::missing_dir(&definition).iter().for_each(|warning| warn(warning));
         }
-        definition.env_file_warnings().iter().for_each(|warning| warn(warning));
         Ok(definition)
     }
 
@@ -199,8 +180,7 @@ impl Settings {
         let program = match previous.invocation.program_as_typed() {
             _ if !self.program.is_empty() => None,
             Some(_)
-                if self.keeps_program
-                    && previous.invocation.program.as_deref().is_some_and(is_executable) =>
+                if self.keeps_code && previous.invocation.program.as_deref().is_some_and(is_executable) =>
             {
                 None
             }
@@ -278,63 +258,13 @@ impl Settings {
         Ok(directories)
     }
 
-    /// Returns the inherited variables, followed by the given ones. Records which file each has come from.
-    fn read_variables(&self, definition: &mut Definition) -> Result<Vec<Variable>> {
-        let mut given = Vec::new();
-        for file in &self.variables.env_file {
-            // The link of `--dir` may have been switched while the command waited.
-            let link = self.location.get().map(|location| location.link.as_slice());
-            let file = links::pin_path(link.unwrap_or_default(), file);
-            let variables = environment::read(&file)?;
-            definition.invocation.env_files.record(
-                &file,
-                &definition.directory,
-                &variables,
-                self.variables.expand_env,
-            );
-            given.extend(variables);
-        }
-        for flag in &self.env {
-            let variable = Variable::from_flag(flag)?;
-            definition.invocation.env_files.disown(&variable.name);
-            given.push(Variable { may_expand: flag.contains('='), ..variable });
-        }
-        if given.is_empty() && self.variables.expand_env {
-            return Err(CommandError::Usage("--expand-env needs variables; add --env-file".to_owned()));
-        }
-
-        let provided = [
-            format!("STATE_DIRECTORY={}", names::state_directory(&definition.unit.namespace).display()),
-            format!("CACHE_DIRECTORY={}", names::cache_directory(&definition.unit.namespace).display()),
-            format!("PATH={}", definition.invocation.search_path.display()),
-        ];
-        let mut known =
-            provided.iter().map(|flag| Variable::from_flag(flag)).collect::<Result<Vec<_>, _>>()?;
-        known.extend(definition.variables.clone());
-        for mut variable in given {
-            let may_expand = std::mem::take(&mut variable.may_expand);
-            if may_expand && self.variables.expand_env {
-                variable.value = expansion::expand(&variable, &known).map_err(CommandError::Usage)?;
-            } else if may_expand && !expansion::references(&variable.value, &known).is_empty() {
-                warn(&format!(
-                    "$… in the value of {} is not substituted without --expand-env",
-                    variable.name
-                ));
-            }
-            known.push(variable);
-        }
-        Ok(known.split_off(provided.len()))
-    }
-
     pub(super) fn apply(&self, definition: &mut Definition) -> Result<()> {
-        let mut variables = self.read_variables(definition)?;
-        for name in &self.variables.unset {
-            definition.invocation.env_files.disown(name);
-            if variables.extract_if(.., |variable| variable.name == *name).count() == 0 {
-                warn(&format!("--unset: there is no variable {name:?}"));
-            }
+        let link = self.location.get().map(|location| location.link.as_slice());
+        let scope = if self.keeps_code { Scope::Named } else { Scope::All };
+        self.variables.apply(&self.env, link.unwrap_or_default(), scope, definition)?;
+        if self.keeps_code {
+            variables::unapplied_edits(definition).inspect(|warning| warn(warning));
         }
-        definition.variables = environment::merge(variables);
 
         if let Some(user) = &self.user {
             let is_default = *user == names::user(&definition.unit.namespace);
@@ -442,6 +372,7 @@ fn recorded_program(previous: &Definition, directory: &Path, versions: &[PathBuf
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::units::environment::Variable;
     use crate::units::test_tree::TestTree;
 
     #[test]
@@ -518,72 +449,6 @@ mod tests {
         settings.apply(&mut definition).unwrap();
         let recorded = definition.record().settings.into_iter().filter(|(name, _)| name != "-- PROGRAM");
         Vec::from_iter(recorded.map(|(name, value)| format!("{name}: {value}"))).join(", ")
-    }
-
-    /// Deploys with the flags of each step, after writing its text to the file `@/a`. Returns the warnings of the last one.
-    fn env_file_warnings(steps: &[(Option<&str>, &str)]) -> String {
-        let directory = tempfile::tempdir().unwrap();
-        let root = directory.path().to_str().unwrap();
-        let file = directory.path().join("a");
-        std::fs::write(directory.path().join("b"), "KEY=b").unwrap();
-
-        let mut definition = Definition::example("/srv".as_ref());
-        for (text, flags) in steps {
-            text.map_or_else(|| std::fs::remove_file(&file), |text| std::fs::write(&file, text)).unwrap();
-            let flags = flags.split_whitespace().map(|flag| flag.replace('@', root));
-            Settings::from_flags(flags).unwrap().apply(&mut definition).unwrap();
-        }
-        definition.env_file_warnings().join("\n").replace(root, "@")
-    }
-
-    #[test]
-    fn a_change_of_an_env_file_that_has_no_effect_gets_a_warning() {
-        for (first_flags, text, flags, expected) in [
-            (
-                "",
-                "KEY=secret2\nDEBUG=1\nNEW=1",
-                "",
-                "@/a has new values for KEY, NEW, which are not used; add `--env-file @/a`",
-            ),
-            ("--expand-env", "KEY=secret2\nDEBUG=1", "", "`--env-file @/a --expand-env`"),
-            ("--env-file @/b", "KEY=secret\nDEBUG=0", "", "`--env-file @/a --env-file @/b`"),
-            (
-                "",
-                "KEY=secret",
-                "--env-file @/./a",
-                "@/a no longer has DEBUG, which shop still gets; add `--unset DEBUG`",
-            ),
-            ("-e KEY=secret2", "KEY=secret\nDEBUG=0", "", "That also resets KEY,"),
-            ("--unset DEBUG", "KEY=secret2\nDEBUG=1", "", "That also resets DEBUG,"),
-            ("", "", "", "`--unset DEBUG --unset KEY`"),
-            ("", "KEY='secret", "", "@/a, line 1"),
-        ] {
-            let first = format!("--env-file @/a {first_flags}");
-            let warnings = env_file_warnings(&[(Some("KEY=secret\nDEBUG=1"), &first), (Some(text), flags)]);
-            assert!(warnings.contains(expected) && !warnings.contains("secret"), "{warnings}");
-            assert_eq!(warnings.lines().count(), 1, "{warnings}");
-        }
-    }
-
-    #[test]
-    fn an_intended_difference_from_an_env_file_gets_no_warning() {
-        let original = Some("KEY=${PATH}");
-        for (first_flags, text, flags) in [
-            ("", Some("# note\nexport KEY=\"${PATH}\"\r\n"), ""),
-            ("", None, ""),
-            ("--expand-env", original, ""),
-            ("-e KEY=2", original, ""),
-            ("--unset KEY", original, ""),
-            ("-e OTHER=1", Some("KEY=2"), "--env-file @/a"),
-            ("", Some("KEY=2"), "-e KEY=2"),
-            ("--env-file @/b", Some("KEY=2"), ""),
-            ("", Some(""), "--env-file @/a --env-file @/b"),
-            ("", Some(""), "--env-file @/a --unset KEY"),
-            ("-e KEY=2", Some(""), "--env-file @/a"),
-        ] {
-            let first = format!("--env-file @/a {first_flags}");
-            assert_eq!(env_file_warnings(&[(original, &first), (text, flags)]), "", "{first}, then {flags}");
-        }
     }
 
     #[test]

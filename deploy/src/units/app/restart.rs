@@ -15,7 +15,9 @@ use crate::units::history::History;
 use crate::units::lifecycle::LifecycleFlags;
 use crate::units::release::Release;
 use crate::units::unit::{STATE_INTERVAL, UnitState};
-use crate::units::{account, cleanup, directories, installed, link_warnings, lock, repair, startup};
+use crate::units::{
+    account, cleanup, directories, installed, link_warnings, lock, repair, startup, variables,
+};
 use crate::{CommandError, Result, driver};
 
 #[derive(Args)]
@@ -43,7 +45,7 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     if let Some(changes) = release.files.changes() {
         warn(&format!("the files of {version} have changed since its deployment: {changes}"));
     }
-    definition.env_file_warnings().iter().for_each(|warning| warn(warning));
+    variables::unapplied_edits(&definition).inspect(|warning| warn(warning));
     link_warnings::switched(&definition, release.started_at_ms).iter().for_each(|warning| warn(warning));
     account::prepare(&registry).await?;
     directories::check(&definition).await?;

@@ -10,8 +10,9 @@ use crate::driver::version;
 use crate::process::terminal::{remark, warn};
 use crate::units::lifecycle::LifecycleFlags;
 use crate::units::release::Release;
-use crate::units::settings::{Settings, VariableFlags};
+use crate::units::settings::Settings;
 use crate::units::unit::Unit;
+use crate::units::variables::VariableFlags;
 use crate::units::{DeployCommand, RolloutFlags, cleanup, deploy, installed, turn};
 use crate::{CommandError, Result};
 
@@ -76,7 +77,7 @@ pub(super) async fn release(command: SetCommand) -> Result<()> {
         env,
         variables,
         lifecycle,
-        keeps_program: true,
+        keeps_code: true,
         ..Settings::default()
     };
     if !rollout.now && stopped::is_stopped(&registry, &current).await? {

@@ -51,7 +51,7 @@ pub(super) async fn set(registry: &Registry, settings: &Settings, migrates: bool
         directories::check(&new).await?;
     }
     new.report_links();
-    new.warnings().iter().chain(&new.env_file_warnings()).for_each(|warning| warn(warning));
+    new.warnings().iter().for_each(|warning| warn(warning));
     release.invocation = Some(new.invocation.clone());
     release.lifecycle = new.lifecycle.clone();
 

@@ -1,0 +1,155 @@
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, chown};
+
+use clap::Parser;
+
+use super::*;
+use crate::units::test_tree::TestTree;
+
+#[derive(Parser)]
+struct Flags {
+    #[arg(short)]
+    env: Vec<String>,
+    #[command(flatten)]
+    variables: VariableFlags,
+}
+
+/// Each step is `deploy FLAGS`, `set FLAGS`, `rm FILE`, or `FILE: LINES` with spaces between the lines.
+fn run(tree: &TestTree, definition: &mut Definition, steps: &str) -> Result<String> {
+    for step in steps.split("; ") {
+        let words = Vec::from_iter(step.split(' ').map(|word| tree.expand(word)));
+        let scope = match words[0].as_str() {
+            "deploy" => Scope::All,
+            "set" => Scope::Named,
+            "rm" => {
+                fs::remove_file(tree.path(&words[1])).unwrap();
+                continue;
+            }
+            file => {
+                tree.add(&format!("{file} {}", words[1..].join("\n")));
+                continue;
+            }
+        };
+        let Flags { env, variables } = Flags::parse_from(words);
+        variables.apply(&env, &[], scope, definition)?;
+    }
+    Ok(Vec::from_iter(definition.variables.iter().map(|it| format!("{}={}", it.name, it.value))).join(" "))
+}
+
+fn after(steps: &str) -> String {
+    run(&TestTree::new(&[]), &mut Definition::example("/srv".as_ref()), steps).unwrap()
+}
+
+#[test]
+fn a_new_version_applies_the_lines_that_have_changed() {
+    for (steps, expected) in [
+        ("a: KEY=2 NEW=1", "KEY=2 NEW=1"),
+        ("set -e KEY=own -e OTHER=1; a: KEY=2 DEBUG=1", "DEBUG=1 KEY=2 OTHER=1"),
+        ("set -e KEY=own; a: KEY=1 DEBUG=0", "DEBUG=0 KEY=own"),
+        ("set -e DEBUG=own; a: KEY=1", "KEY=1"),
+        ("set --unset DEBUG; a: KEY=2 DEBUG=1", "KEY=2"),
+        ("set --unset DEBUG; a: KEY=1 DEBUG=2", "DEBUG=2 KEY=1"),
+        ("set -e KEY=own; a: #note DEBUG='1' KEY=\"1\"", "DEBUG=1 KEY=own"),
+        ("a: KEY=2 DEBUG=1; deploy -e KEY=own", "DEBUG=1 KEY=own"),
+        ("a: KEY=2; set -e OTHER=1", "KEY=2 OTHER=1"),
+        ("b: KEY=b; set --env-file @/b", "DEBUG=1 KEY=b"),
+        ("b: KEY=b; set --env-file @/b; rm b; a: KEY=2", "KEY=2"),
+    ] {
+        for last in ["deploy", "deploy --env-file @/./a", "deploy; deploy"] {
+            let steps = format!("a: KEY=1 DEBUG=1; deploy --env-file @/a; {steps}; {last}");
+            assert_eq!(after(&steps), expected, "{steps}");
+        }
+    }
+}
+
+#[test]
+fn a_file_that_is_gone_changes_nothing() {
+    let steps = "a: KEY=1 DEBUG=1; deploy --env-file @/a; rm a; deploy";
+    assert_eq!(after(steps), "DEBUG=1 KEY=1");
+    assert_eq!(after(&format!("{steps}; a: KEY=2; deploy")), "KEY=2");
+}
+
+#[test]
+fn a_later_file_overrides_an_earlier_one() {
+    for (steps, expected) in [
+        ("a: KEY=2; deploy", "KEY=b"),
+        ("b: OTHER=1; deploy", "KEY=a OTHER=1"),
+        ("a: OTHER=1; deploy", "KEY=b OTHER=1"),
+        ("deploy --env-file @/b --env-file @/a", "KEY=a"),
+        ("c: KEY=c; deploy --env-file @/c --env-file @/b", "KEY=b"),
+    ] {
+        let steps = format!("a: KEY=a; b: KEY=b; deploy --env-file @/a --env-file @/b; {steps}");
+        assert_eq!(after(&steps), expected, "{steps}");
+    }
+}
+
+#[test]
+fn a_reference_follows_the_line_that_it_names() {
+    for (steps, expected) in [
+        ("a: KEY=2 URL=db:$KEY PATH=$PATH:bin; deploy", "KEY=2 PATH=:bin URL=db:2"),
+        ("set -e URL=own; a: KEY=2 URL=db:$KEY; deploy", "KEY=2 URL=own"),
+        ("set -e KEY=own; a: KEY=1 URL=sql:$KEY; deploy", "KEY=own URL=sql:own"),
+        ("a: URL=db:$KEY; deploy", "URL=db:1"),
+    ] {
+        let steps =
+            format!("a: KEY=1 URL=db:$KEY PATH=$PATH:bin; deploy --env-file @/a --expand-env; {steps}");
+        assert_eq!(after(&steps), expected, "{steps}");
+    }
+}
+
+#[test]
+fn app_set_reads_only_the_file_that_it_names() {
+    let edited = "a: KEY=1 DEBUG=1 MODE=1; deploy --env-file @/a; set -e MODE=own; a: KEY=2 MODE=1";
+    assert_eq!(after(&format!("{edited}; set -e OTHER=1")), "DEBUG=1 KEY=1 MODE=own OTHER=1");
+    assert_eq!(after(&format!("{edited}; set --env-file @/a")), "KEY=2 MODE=1");
+}
+
+#[test]
+fn an_invalid_file_stops_only_a_deployment() {
+    let tree = TestTree::new(&[]);
+    let mut definition = Definition::example("/srv".as_ref());
+    run(&tree, &mut definition, "a: KEY=1; deploy --env-file @/a; a: KEY='secret; set -e A=1").unwrap();
+    assert!(unapplied_edits(&definition).unwrap().contains("/a, line 1"));
+    assert!(matches!(run(&tree, &mut definition, "deploy"), Err(CommandError::Usage(_))));
+}
+
+#[test]
+fn only_an_edit_that_would_have_an_effect_gets_a_warning() {
+    let tree = TestTree::new(&[]);
+    let mut definition = Definition::example("/srv".as_ref());
+    run(&tree, &mut definition, "a: KEY=1 DEBUG=1; deploy --env-file @/a; a: KEY=secret").unwrap();
+    assert!(unapplied_edits(&definition).unwrap().ends_with("deployment drops DEBUG and changes KEY"));
+
+    run(&tree, &mut definition, "set -e KEY=secret --unset DEBUG").unwrap();
+    assert_eq!(unapplied_edits(&definition), None);
+}
+
+#[test]
+fn a_line_that_release_0_12_has_left_in_effect_is_deleted() {
+    let tree = TestTree::new(&["a"]);
+    let mut definition = Definition::example("/srv".as_ref());
+    definition.variables = vec![Variable::from_flag("DEBUG=1").unwrap()];
+    let stored = r#"[{"path": "@/a", "is_expanded": false, "digests": {}, "supplied": ["DEBUG"]}]"#;
+    definition.invocation.env_files = serde_json::from_str(&tree.expand(stored)).unwrap();
+    assert_eq!(run(&tree, &mut definition, "deploy").unwrap(), "");
+}
+
+#[test]
+fn another_users_file_in_a_public_directory_is_read_only_on_request() {
+    if !nix::unistd::geteuid().is_root() {
+        return kenger_testkit::skip(
+            "another_users_file_in_a_public_directory",
+            "changing the owner of a file needs root",
+        );
+    }
+    for (mode, flags, expected) in
+        [(0o1777, "", "KEY=1"), (0o1777, " --env-file @/d/a", "KEY=2"), (0o755, "", "KEY=2")]
+    {
+        let tree = TestTree::new(&[]);
+        let mut definition = Definition::example("/srv".as_ref());
+        run(&tree, &mut definition, "d/a: KEY=1; deploy --env-file @/d/a; d/a: KEY=2").unwrap();
+        fs::set_permissions(tree.path("d"), fs::Permissions::from_mode(mode)).unwrap();
+        chown(tree.path("d/a"), Some(65_534), None).unwrap();
+        assert_eq!(run(&tree, &mut definition, &format!("deploy{flags}")).unwrap(), expected);
+    }
+}
