@@ -3,13 +3,13 @@
 use kenger_types::ServiceVersion;
 use kenger_types::rollout::{Rollout, RolloutState};
 
-use super::release::{Outcome, Release, Undo};
+use super::release::{Outcome, Release};
 use crate::Result;
 use crate::driver::registry::Registry;
 use crate::process::env;
 
-/// How long a repeated rollback undoes the first one, and how long a rollback refers to a deployment that has failed.
-const UNDO_WINDOW_MS: u64 = 600_000;
+/// How long a rollback refers to a deployment that has failed.
+const FAILURE_WINDOW_MS: u64 = 600_000;
 
 pub(super) struct History {
     /// The latest first, as are the rollouts.
@@ -23,11 +23,6 @@ pub(super) struct History {
 #[derive(Debug, PartialEq)]
 pub(super) enum Plan {
     Start(ServiceVersion),
-    /// Starts the version that a rollback has just left. The operator may have meant the `earlier` one.
-    Undo {
-        version: ServiceVersion,
-        earlier: Option<ServiceVersion>,
-    },
     EndCanary(Box<Rollout>),
     /// This version is the result of a rollback already.
     Stay(ServiceVersion),
@@ -85,19 +80,17 @@ impl History {
             if stable.outcome.is_good() && (release.outcome.is_good() || release.outcome == Outcome::Reverted)
             {
                 release.outcome = Outcome::Reverted;
-                stable.outcome = Outcome::Restored(None);
+                stable.outcome = Outcome::Restored(());
             }
         }
     }
 
-    /// Precedes each other change of the application. Whether or not that succeeds, the next rollback is no repetition.
+    /// Precedes each other change of the application. The next rollback then no longer refers to an earlier failure.
     pub(super) fn begin_change(&mut self) {
         self.settle();
         for release in &mut self.releases {
-            match &mut release.outcome {
-                Outcome::Restored(undo) => *undo = None,
-                outcome @ Outcome::Kept { .. } => *outcome = Outcome::Served,
-                _ => {}
+            if matches!(release.outcome, Outcome::Kept { .. }) {
+                release.outcome = Outcome::Served;
             }
         }
     }
@@ -118,16 +111,10 @@ impl History {
         }
 
         if is_rollback {
-            let replaced = self.releases[..age].iter().find(|release| release.outcome.is_good());
-            let rollout = self.rollouts.first().map(|last| last.id);
-            let undo = replaced.map(|replaced| Undo { version: replaced.version.clone(), rollout });
             self.stable = Some(version.clone());
             self.settle();
-            if let Outcome::Restored(recorded) = &mut self.releases[age].outcome {
-                *recorded = undo;
-            }
-        }
-        if !self.releases[age].outcome.is_good() {
+            self.releases[age].outcome = Outcome::Restored(());
+        } else if !self.releases[age].outcome.is_good() {
             self.releases[age].outcome = Outcome::Served;
         }
 
@@ -150,18 +137,16 @@ impl History {
         }
 
         let last = self.rollouts.first();
-        let is_recent = |at_ms| self.now_ms.abs_diff(at_ms) < UNDO_WINDOW_MS;
-        let is_immediate =
-            |undo: &Undo| undo.rollout == last.map(|last| last.id) && is_recent(latest.started_at_ms);
-        let has_just_failed =
-            |last: &Rollout| last.state == RolloutState::RolledBack && is_recent(last.changed_at.unix_ms());
+        let is_recent = |at_ms| self.now_ms.abs_diff(at_ms) < FAILURE_WINDOW_MS;
+        let has_just_failed = |last: &Rollout| {
+            matches!(last.state, RolloutState::RolledBack | RolloutState::Aborted)
+                && last.from == latest.version
+                && is_recent(last.changed_at.unix_ms())
+        };
         let previous =
             earlier.iter().find(|release| release.outcome.is_good()).map(|release| release.version.clone());
         Some(match &latest.outcome {
-            Outcome::Restored(Some(undo)) if is_immediate(undo) => {
-                Plan::Undo { version: undo.version.clone(), earlier: previous }
-            }
-            Outcome::Restored(_) => Plan::Stay(latest.version.clone()),
+            Outcome::Restored(()) => Plan::Stay(latest.version.clone()),
             Outcome::Kept { at_ms } if is_recent(*at_ms) => Plan::Offer(previous?),
             // It may have been deployed on another machine.
             _ if last.is_some_and(has_just_failed) => Plan::Offer(previous?),

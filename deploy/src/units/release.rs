@@ -4,8 +4,9 @@ use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use kenger_types::{NamespaceName, Revision, ServiceVersion};
-use serde::{Deserialize, Serialize};
+use kenger_types::{NamespaceName, ServiceVersion};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::definition::{Definition, Invocation};
 use super::files::Files;
@@ -52,25 +53,22 @@ pub(super) enum Outcome {
     Served,
     /// It has remained the stable version, because the next deployment failed at this time.
     Kept { at_ms: u64 },
-    /// A rollback has made it the stable version again.
-    Restored(Option<Undo>),
+    /// A rollback has made it the stable version again, or has ended its successor's deployment. The content is stored as `null`.
+    Restored(#[serde(deserialize_with = "ignore")] ()),
     /// Its rollout was rolled back or aborted.
     Failed,
     /// It was the stable version, and an operator has rolled it back.
     Reverted,
 }
 
-/// Lets a repeated rollback undo the first one.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Undo {
-    pub(super) version: ServiceVersion,
-    /// The namespace's last rollout. Another one shows that some machine has deployed since.
-    pub(super) rollout: Option<Revision>,
+/// Releases before 0.13 have stored an object there.
+fn ignore<'de, D: Deserializer<'de>>(deserializer: D) -> Result<(), D::Error> {
+    IgnoredAny::deserialize(deserializer).map(drop)
 }
 
 impl Outcome {
     pub(super) fn is_good(&self) -> bool {
-        matches!(self, Self::Served | Self::Kept { .. } | Self::Restored(_))
+        matches!(self, Self::Served | Self::Kept { .. } | Self::Restored(()))
     }
 }
 

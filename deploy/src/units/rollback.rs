@@ -5,7 +5,6 @@
 use kenger_types::ServiceVersion;
 use kenger_types::inventory::SettingsDifference;
 use kenger_types::rollout::Rollout;
-use kenger_types::text::shell_word;
 use tokio_util::sync::CancellationToken;
 
 use super::DeployCommand;
@@ -45,10 +44,6 @@ pub(super) async fn begin<'a>(
                 return Ok(None);
             }
             Plan::Start(version) => version,
-            Plan::Undo { version, earlier } => {
-                warn_of_undo(registry, &version, earlier.as_ref());
-                version
-            }
             Plan::EndCanary(rollout) => match end_canary(registry, &rollout).await? {
                 Some(version) => version,
                 None => return Ok(None),
@@ -89,18 +84,6 @@ pub(super) async fn begin<'a>(
         show_difference(registry, &latest.version, &version);
     }
     Units::deploy(registry, definition, release, Options::ROLLBACK, interrupt).await.map(Some)
-}
-
-fn warn_of_undo(registry: &Registry, version: &ServiceVersion, earlier: Option<&ServiceVersion>) {
-    let advice = match earlier {
-        Some(earlier) => format!(
-            "To go further back: kenger deploy {} --rollback --version {}",
-            registry.namespace,
-            shell_word(earlier.as_str())
-        ),
-        None => "No earlier version has worked here; to go further back, deploy one".to_owned(),
-    };
-    warn(&format!("this undoes the last rollback, and returns to {version}. {advice}"));
 }
 
 /// A key that was replaced must not return unnoticed. A version that cannot be read does not prevent the rollback.
@@ -153,10 +136,10 @@ async fn end_canary(registry: &Registry, rollout: &Rollout) -> Result<Option<Ser
     stop_losers(registry, None).await?;
     warn_of_overwritten_files(registry, to).await?;
     show_difference(registry, to, from);
-    // So that the next rollback goes further back.
     if let Ok(canary) = find(registry, to) {
         canary.remove().await?;
     }
+    History::update(registry, |history| history.confirm(from, true)).await?;
     say(&format!("{} is rolled back; {} gets all requests", to.label(), from.label()));
     Ok(None)
 }

@@ -44,9 +44,6 @@ pub(super) async fn for_rollback(registry: &Registry, has_target: bool) -> Resul
         say(&format!("{} has failed, and is rolled back already", failed.version));
         return Ok(None);
     }
-
-    // Two operators who roll back at the same time want the same.
-    History::update(registry, History::begin_change).await?;
     Ok(Some(lock))
 }
 

@@ -82,7 +82,7 @@ async fn cluster_facts(registry: &Registry) -> Result<[(&'static str, String); 4
         .first()
         .map(|last| format!("{} to {}, {}", last.from.label(), last.to.label(), last.state));
     let target = match rollback::plan(registry, &history).await {
-        Ok(Plan::Start(version) | Plan::Undo { version, .. }) => version.to_string(),
+        Ok(Plan::Start(version)) => version.to_string(),
         Ok(Plan::Offer(version)) => format!("{version}, with --version"),
         Ok(Plan::EndCanary(rollout)) => rollout.from.to_string(),
         Ok(Plan::Stay(_)) | Err(CommandError::NotFound(_)) => String::new(),

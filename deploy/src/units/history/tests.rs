@@ -57,23 +57,25 @@ impl History {
     fn roll_back(&mut self) {
         self.settle();
         match self.plan() {
-            Some(Plan::Start(version) | Plan::Undo { version, .. }) => {
+            Some(Plan::Start(version)) => {
                 self.roll_out(&version, RolloutState::Done);
                 self.confirm(&version, true);
             }
-            Some(Plan::EndCanary(rollout)) => self.releases.retain(|release| release.version != rollout.to),
+            Some(Plan::EndCanary(rollout)) => {
+                self.releases.retain(|release| release.version != rollout.to);
+                self.confirm(&rollout.from, true);
+            }
             Some(Plan::Stay(_) | Plan::Offer(_)) | None => {}
         }
     }
 }
 
 #[test]
-fn a_version_that_failed_returns_only_by_an_immediate_undo() {
+fn a_version_that_failed_or_was_rolled_back_never_returns() {
     for seed in 0..500_u32 {
         let mut history = History::empty();
         let mut good = vec!["first".parse().unwrap()];
         history.deploy(&good[0], Some(RolloutState::Done), true);
-        let mut undo = None;
         let mut is_restored = false;
         let mut has_leftovers = false;
         let mut has_just_failed = false;
@@ -81,7 +83,6 @@ fn a_version_that_failed_returns_only_by_an_immediate_undo() {
         for (step, random) in Sha256::digest(seed.to_le_bytes()).into_iter().enumerate() {
             let version: ServiceVersion = format!("v{step}").parse().unwrap();
             let is_watched = random >= 64;
-            let may_return = undo.take();
             match random % 9 {
                 0 | 1 => {
                     history.deploy(&version, Some(RolloutState::Done), is_watched);
@@ -98,19 +99,17 @@ fn a_version_that_failed_returns_only_by_an_immediate_undo() {
                 // A failure on another machine.
                 4 => history.roll_out(&version, RolloutState::Aborted),
                 5 => {
-                    history.now_ms += 2 * UNDO_WINDOW_MS;
+                    history.now_ms += 2 * FAILURE_WINDOW_MS;
                     has_just_failed = false;
                 }
                 _ => {
                     history.roll_back();
                     let has_cleaned_up = has_leftovers && history.stable.as_ref() == good.last();
-                    if let Some(version) = may_return {
-                        good.push(version);
-                        is_restored = false;
-                    } else if good.len() > 1 && !is_restored && !has_cleaned_up && !has_just_failed {
-                        undo = good.pop();
+                    if good.len() > 1 && !is_restored && !has_cleaned_up && !has_just_failed {
+                        good.pop();
                         is_restored = true;
                     }
+                    is_restored |= has_cleaned_up;
                 }
             }
             assert_eq!(history.stable.as_ref(), good.last(), "seed {seed}, step {step}");
@@ -136,20 +135,36 @@ fn a_rollback_of_an_earlier_release_or_another_machine_is_not_undone() {
     skipped.deploy(&v3, Some(RolloutState::Done), true);
     assert_eq!(skipped.plan(), Some(Plan::Start(v1.clone())));
 
-    skipped.roll_out(&v2, RolloutState::RolledBack);
-    skipped.now_ms = skipped.rollouts[0].changed_at.unix_ms();
-    assert_eq!(skipped.plan(), Some(Plan::Offer(v1)));
+    for state in [RolloutState::RolledBack, RolloutState::Aborted] {
+        skipped.roll_out(&v2, state);
+        skipped.now_ms = skipped.rollouts[0].changed_at.unix_ms();
+        assert_eq!(skipped.plan(), Some(Plan::Offer(v1.clone())));
+    }
 }
 
 #[test]
-fn a_second_rollback_is_an_undo_that_knows_the_way_further_back() {
+fn a_second_rollback_changes_nothing() {
     let [v1, v2, v3]: [ServiceVersion; 3] = ["v1", "v2", "v3"].map(|version| version.parse().unwrap());
-    let mut history = History::empty();
-    for version in [&v1, &v2, &v3] {
-        history.deploy(version, Some(RolloutState::Done), true);
-    }
-    assert_eq!(history.plan(), Some(Plan::Start(v2)));
+    // v3 has won, has lost while no command was watching, or has not registered.
+    for state in [Some(RolloutState::Done), Some(RolloutState::Aborted), None] {
+        let mut history = History::empty();
+        for version in [&v1, &v2] {
+            history.deploy(version, Some(RolloutState::Done), true);
+        }
+        history.deploy(&v3, state, false);
 
-    history.roll_back();
-    assert_eq!(history.plan(), Some(Plan::Undo { version: v3, earlier: Some(v1) }));
+        history.roll_back();
+        assert_eq!(history.stable.as_ref(), Some(&v2));
+        history.settle();
+        assert_eq!(history.plan(), Some(Plan::Stay(v2.clone())), "{state:?}");
+    }
+}
+
+#[test]
+fn a_restored_version_is_stored_as_earlier_releases_read_it() {
+    let restored = Outcome::Restored(());
+    assert_eq!(json!(restored), json!({"restored": null}));
+    for content in [json!(null), json!({"version": "v2", "rollout": 7})] {
+        assert_eq!(from_value::<Outcome>(json!({"restored": content})).unwrap(), restored);
+    }
 }
