@@ -13,7 +13,7 @@ use super::definition::Definition;
 use super::history::History;
 use super::release::{Release, Snapshot};
 use super::startup::{self, Failure};
-use super::{account, directories, installed, interpreters, names, one_off};
+use super::{account, directories, installed, names, one_off};
 use crate::driver::registry::Registry;
 use crate::driver::{self, Backend, Candidate, Deployment, Options, Tool, machines};
 use crate::machine::inventory;
@@ -139,10 +139,7 @@ impl Backend for Units<'_> {
         }
 
         self.definition.report_links();
-        let versions =
-            Vec::from_iter(Release::all(&unit.namespace)?.into_iter().map(|release| release.directory));
-        let warnings = [self.definition.warnings(), interpreters::warnings(&self.definition, &versions)];
-        warnings.iter().flatten().for_each(|warning| warn(warning));
+        self.definition.warnings().iter().for_each(|warning| warn(warning));
         say(&format!("starting {} {} as {unit}", unit.namespace, unit.version));
         self.definition.install().await?;
         self.release.save()

@@ -9,9 +9,17 @@ use super::definition::Definition;
 use super::links::{self, Link, Syntax};
 use super::python::{head, interpreter, is_environment, is_python};
 
+/// What is wrong with a version's scripts and environments.
+#[derive(Default)]
+pub(super) struct Findings {
+    /// These would run another version's code or libraries.
+    pub(super) errors: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
 /// Checks the scripts that the command, the workers and `--before` name, those that their shell scripts name, and the
 /// version's environments. `versions` has the directories of the application's versions.
-pub(super) fn warnings(definition: &Definition, versions: &[PathBuf]) -> Vec<String> {
+pub(super) fn inspect(definition: &Definition, versions: &[PathBuf]) -> Findings {
     let definition = &definition.pinned();
     let lifecycle = &definition.lifecycle;
     let mut scripts = BTreeSet::from_iter(definition.invocation.program.clone());
@@ -19,32 +27,42 @@ pub(super) fn warnings(definition: &Definition, versions: &[PathBuf]) -> Vec<Str
         scripts.extend(named_files(command, definition));
     }
 
-    let mut warnings = Vec::new();
+    let mut found = Findings::default();
     for wrapper in scripts.clone() {
         let Some(commands) = shell_commands(&wrapper) else { continue };
         scripts.extend(named_files(&commands, definition));
         let known =
             definition.links().iter().filter(|link| link.pin(&commands, Syntax::Shell).text != commands);
         let named = known.cloned().chain(Link::in_text(&commands, &definition.directory)).next();
-        warnings.extend(named.map(|Link { path, .. }| {
+        found.warnings.extend(named.map(|Link { path, .. }| {
             let wrapper = wrapper.display();
             format!("{wrapper} names the link {path}, so it may run another version's files; use relative paths in it")
         }));
     }
-    warnings.extend(scripts.iter().filter_map(|script| check(script, definition)));
 
-    if let Some(Copied { environment, file, origin }) = copied_environments::find(definition, versions) {
+    let copied = copied_environments::find(definition, versions);
+    let others = versions.iter().filter(|version| !definition.directory.starts_with(version));
+    let others = Vec::from_iter(others.chain(copied.iter().map(|copied| &copied.origin)));
+    for script in &scripts {
+        let Some(python) = interpreter(script) else { continue };
+        let is_of_other = !python.starts_with(&definition.directory)
+            && others.iter().any(|other| python.starts_with(other));
+        let list = if is_of_other { &mut found.errors } else { &mut found.warnings };
+        list.extend(check(script, &python, definition));
+    }
+
+    if let Some(Copied { environment, file, origin }) = copied {
         let remedy = recreate(&environment);
-        if !warnings.iter().any(|warning| warning.ends_with(&remedy)) {
-            warnings.push(format!(
-                "{} names {}, so {} may run the code or libraries of that version. {remedy}",
+        if !found.errors.iter().any(|error| error.ends_with(&remedy)) {
+            found.errors.push(format!(
+                "{} names {}, so {} would run the code or libraries of that version. {remedy}",
                 file.display(),
                 origin.display(),
                 definition.unit.version
             ));
         }
     }
-    warnings
+    found
 }
 
 /// Starting the program with the environment's own Python is no remedy: an editable installation still names the old code.
@@ -81,8 +99,7 @@ fn shell_commands(path: &Path) -> Option<String> {
         .then(|| Vec::from_iter(text.lines().filter(|line| !line.trim_start().starts_with('#'))).join("\n"))
 }
 
-fn check(script: &Path, definition: &Definition) -> Option<String> {
-    let interpreter = interpreter(script)?;
+fn check(script: &Path, interpreter: &Path, definition: &Definition) -> Option<String> {
     let named = interpreter.ancestors().nth(2)?;
 
     // The script is either a part of the version's environment, or lies beside it, like `manage.py`.
@@ -112,8 +129,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the warnings for a worker of `@/v2`, whose gunicorn begins with this text.
-    fn warnings_for(command: &str, gunicorn: &str) -> Vec<String> {
+    /// Counts the errors and the warnings for a worker of `@/v2`, whose gunicorn begins with this text.
+    fn findings(command: &str, gunicorn: &str) -> (usize, usize) {
         let temporary = tempfile::tempdir().unwrap();
         let root = temporary.path().canonicalize().unwrap();
         for (name, text) in [
@@ -133,39 +150,40 @@ mod tests {
         let mut definition = Definition::example(&root.join("v2"));
         definition.invocation.search_path = root.join("v2/.venv/bin").into();
         definition.lifecycle.workers.insert("jobs".to_owned(), command.to_owned());
-        warnings(&definition, &[])
+        let found = inspect(&definition, &[root.join("v1")]);
+        (found.errors.len(), found.warnings.len())
     }
 
     #[test]
-    fn a_copied_environment_is_found_wherever_its_scripts_run() {
-        // A second warning is about the script itself.
+    fn a_copied_environment_is_an_error_wherever_its_scripts_run() {
+        // A second finding is about the script itself.
         for (command, count) in [
-            (".venv/bin/gunicorn app:app", 1),
-            ("true && A=1 flock x ./.venv/bin/gunicorn; gunicorn", 1),
-            ("gunicorn", 1),
-            ("./start", 1),
-            ("./manage.py migrate", 2),
-            (". .venv/bin/activate; python app.py", 1),
-            ("sh linked.sh", 2),
-            (".venv/bin/python -m gunicorn", 1),
-            ("uv run --no-sync serve", 1),
-            (".venv/bin/python3 manage.py", 1),
+            (".venv/bin/gunicorn app:app", (1, 0)),
+            ("true && A=1 flock x ./.venv/bin/gunicorn; gunicorn", (1, 0)),
+            ("gunicorn", (1, 0)),
+            ("./start", (1, 0)),
+            ("./manage.py migrate", (2, 0)),
+            (". .venv/bin/activate; python app.py", (1, 0)),
+            ("sh linked.sh", (1, 1)),
+            (".venv/bin/python -m gunicorn", (1, 0)),
+            ("uv run --no-sync serve", (1, 0)),
+            (".venv/bin/python3 manage.py", (1, 0)),
         ] {
-            assert_eq!(warnings_for(command, "#!@/v1/.venv/bin/python3\n").len(), count, "{command}");
+            assert_eq!(findings(command, "#!@/v1/.venv/bin/python3\n"), count, "{command}");
         }
     }
 
     #[test]
-    fn only_the_interpreter_of_another_environment_gets_a_warning() {
+    fn an_interpreter_that_belongs_to_no_other_version_is_no_error() {
         for (text, count) in [
-            ("#!/bin/sh\n'''exec' \"@/v 0/.venv/bin/python\" \"$0\"", 1),
-            ("#!@/current/.venv/bin/python", 1),
-            ("#!@/v2/.venv/bin/python -u", 0),
-            ("#!/usr/bin/env python3", 0),
-            ("#!/usr/bin/python3", 0),
-            ("\x7fELF", 0),
+            ("#!/bin/sh\n'''exec' \"@/v 0/.venv/bin/python\" \"$0\"", (0, 1)),
+            ("#!@/current/.venv/bin/python", (0, 1)),
+            ("#!@/v2/.venv/bin/python -u", (0, 0)),
+            ("#!/usr/bin/env python3", (0, 0)),
+            ("#!/usr/bin/python3", (0, 0)),
+            ("\x7fELF", (0, 0)),
         ] {
-            assert_eq!(warnings_for("gunicorn", text).len(), count, "{text}");
+            assert_eq!(findings("gunicorn", text), count, "{text}");
         }
     }
 }

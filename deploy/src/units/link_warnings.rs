@@ -1,4 +1,4 @@
-//! Warns of links that make a version run other files than the operator expects.
+//! Finds links that make a version run other files than the operator expects.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -31,8 +31,8 @@ pub(super) fn missing_dir(definition: &Definition) -> Vec<String> {
         let is_relative =
             words.iter().any(|word| word.is_relative() && directory.join(word).starts_with(&link));
         format!(
-            "{} runs in {}, and names the link {}. Once that is switched, it runs another release's files after a restart or \
-             reboot, even those of a rejected one; repeat the command with a new --version and `--dir {}`{}",
+            "{} runs in {}, and names the link {}. Once that is switched, it would run another release's files after a restart or \
+             reboot, even those of a rejected one; deploy it with `--dir {}`{}, or name the link's target",
             unit.version,
             directory.display(),
             link.display(),
@@ -128,7 +128,7 @@ pub(super) fn inherited_program(old: &Definition, new: &Definition) -> Option<St
         let is_replaced = new.directory.join(entry.file_name()).canonicalize().ok()? != earlier;
         (is_replaced && new.directory.join(&own).is_file()).then(|| {
             format!(
-                "{} runs {}, which belongs to {}; to run its own, repeat the whole command with a new --version and `-- {}`",
+                "{} would run {}, which belongs to {}; to run its own, give the command again, beginning with `-- {}`",
                 new.unit.version,
                 program.display(),
                 old.unit.version,

@@ -12,6 +12,7 @@ use kenger_types::HealthPath;
 use super::cleanup::RELEASES_KEPT;
 use super::definition::{Definition, Invocation, PORT_FLAGS};
 use super::env_files::Scope;
+use super::interpreters::{self, Findings};
 use super::lifecycle::{CommandFlags, Lifecycle, LifecycleFlags};
 use super::links::{self, Link};
 use super::program::{Program, is_executable};
@@ -133,16 +134,32 @@ impl Settings {
         if let Some(old) = &old {
             warn_of_links_to(old, &definition);
             self.warn_of_earlier_directories(&definition)?;
-            if let Some(warning) = link_warnings::inherited_program(old, &definition) {
-                warn(&warning);
-            }
         } else if definition.links().is_empty() {
             warn_of_links_to_siblings(&definition);
         }
-        if !self.program.is_empty() || previous.is_none() {
-            link_warnings::missing_dir(&definition).iter().for_each(|warning| warn(warning));
+        if !self.keeps_code && !definition.unit.is_running().await? {
+            self.reject_foreign_code(&definition, old.as_ref(), &versions)?;
         }
         Ok(definition)
+    }
+
+    /// Fails if the version would run another version's files, now or after a reboot.
+    fn reject_foreign_code(
+        &self,
+        new: &Definition,
+        old: Option<&Definition>,
+        versions: &[PathBuf],
+    ) -> Result<()> {
+        let Findings { mut errors, warnings } = interpreters::inspect(new, versions);
+        errors.extend(link_warnings::missing_dir(new));
+        let inherited = old.filter(|_| self.program.is_empty());
+        errors.extend(inherited.and_then(|old| link_warnings::inherited_program(old, new)));
+
+        if !errors.is_empty() {
+            return Err(CommandError::Usage(errors.join("\n")));
+        }
+        warnings.iter().for_each(|warning| warn(warning));
+        Ok(())
     }
 
     /// The program and entries of `PATH` in the previous directory, such as those of `.venv/bin`, move to the new one.
@@ -342,11 +359,15 @@ fn mentions(text: &str, directory: &Path) -> bool {
     })
 }
 
-/// Returns the previous version's program for a path that leads to none any more, such as the link that fnm creates for one login.
+/// Returns the previous version's program if a link in its path no longer exists, such as the one that fnm creates for a login.
 /// Returns `None` if the program belongs to a version, because each needs its own.
 fn recorded_program(previous: &Definition, directory: &Path, versions: &[PathBuf]) -> Option<Program> {
     let typed = previous.invocation.typed_program.as_ref()?;
     let recorded = previous.invocation.program.as_ref()?;
+    let is_relative = previous.directory.parent().is_some() && typed.starts_with(&previous.directory);
+    if is_relative || !has_lost_a_link(typed, recorded) {
+        return None;
+    }
 
     let is_in = |path: &Path, version: &Path| {
         let rest = path.strip_prefix(version);
@@ -360,8 +381,8 @@ fn recorded_program(previous: &Definition, directory: &Path, versions: &[PathBuf
 
     let program = Program::find(recorded.as_os_str(), directory, &[]).ok()?;
     warn(&format!(
-        "the path {} leads to no program for this version, so it runs {}, as {} does; to change that, repeat the whole \
-         command with a new --version",
+        "the path {} leads to no program for this version, so it runs {}, as {} does; to change that, deploy a new \
+         --version with `-- PROGRAM`",
         typed.display(),
         recorded.display(),
         previous.unit.version
@@ -369,8 +390,17 @@ fn recorded_program(previous: &Definition, directory: &Path, versions: &[PathBuf
     Some(program)
 }
 
+/// Returns false if a link leads elsewhere instead, which then has the place of the new program.
+fn has_lost_a_link(typed: &Path, recorded: &Path) -> bool {
+    let is_switched = |link: &Path| !link.canonicalize().is_ok_and(|target| recorded.starts_with(target));
+    typed.parent().is_some_and(|parent| !parent.exists())
+        && !typed.ancestors().any(|path| path.is_symlink() && is_switched(path))
+}
+
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
     use crate::units::environment::Variable;
     use crate::units::test_tree::TestTree;
@@ -408,7 +438,7 @@ mod tests {
         // Each link is removed before the second deployment.
         for (typed, link, expected) in [
             ("@/login/bin/app", "login -> a", Some("@/a/bin/app")),
-            ("../a/bin/app", "unused -> a", Some("@/a/bin/app")),
+            ("../a/bin/app", "unused -> a", None),
             ("@/login/bin/app", "login -> v0", None),
             (".venv/bin/app", "v1/.venv -> ../a", None),
             ("bin/app", "unused -> a", None),
@@ -424,6 +454,28 @@ mod tests {
                 Settings::default().reuse(first.clone(), first.unit, tree.path("releases/2"), &[], &versions);
             let program = second.ok().map(|second| tree.shorten(second.invocation.program.unwrap()));
             assert_eq!(program.as_deref(), expected, "{typed} {link}");
+        }
+    }
+
+    #[test]
+    fn a_new_program_that_cannot_run_is_never_replaced_by_the_old_one() {
+        for typed in ["../bin/app", "@/tool/bin/app"] {
+            // The second release has a program without the permission, none, no directory for it, or is missing.
+            for entry in ["2/bin/app", "2/bin/", "2/", "3/"] {
+                let tree = TestTree::new(&["1/bin/app", "1/web/", "tool -> 1", entry]);
+                let mut first = Definition::example(&tree.path("1/web"));
+                let program = Program::find(tree.expand(typed).as_ref(), &first.directory, &[]).unwrap();
+                first.invocation.set_program(program);
+
+                tree.add("tool -> 2");
+                if entry.ends_with("app") {
+                    std::fs::set_permissions(tree.path(entry), PermissionsExt::from_mode(0o644)).unwrap();
+                }
+                let versions = [first.directory.clone()];
+                let second =
+                    Settings::default().reuse(first.clone(), first.unit, tree.path("2/web"), &[], &versions);
+                assert!(matches!(second, Err(CommandError::Usage(_))), "{typed} {entry}");
+            }
         }
     }
 
