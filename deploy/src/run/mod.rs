@@ -4,7 +4,7 @@
 //! one of its [`hosts`], a [`port`] and a [`health_check`]. [`program`] starts the program and forwards [`signals`] to it, and [`shutdown`]
 //! stops its process [`tree`], also behind [`wrappers`] and a script's [`trap`]. [`standing`] notices when its version has lost. [`readiness`] informs systemd.
 //! [`short_runs`] finds the crashes that an exit code hides. [`drain`] lets a deployment cut a drain short.
-//! A sidecar runs only the [`service`], for a server that something else starts and stops. A worker has no service.
+//! A sidecar runs only the [`service`], for a server that something else starts and stops. A worker has no service, and waits for its [`turn`].
 
 pub mod config;
 mod descendant;
@@ -25,6 +25,7 @@ pub(crate) mod standing;
 mod traffic;
 mod trap;
 mod tree;
+pub(crate) mod turn;
 mod wrappers;
 
 use std::ffi::OsString;
@@ -50,6 +51,7 @@ use service::Service;
 use short_runs::{RUN_MIN, SHORT_RUNS_MAX, ShortRuns};
 use signals::Signals;
 use standing::Standing;
+use turn::Turn;
 
 /// How long an unavailable registry delays the restart after a crash.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,8 +64,14 @@ pub fn with_program(command: &[OsString], config: RunConfig) -> ExitCode {
         built.inspect_err(|error| tracing::error!(%error, "cannot start the runtime"))
     };
 
+    let turn = if config.worker.is_some() { Turn::from_environment() } else { Ok(None) };
+    let Ok(turn) = turn.inspect_err(|error| tracing::error!(%error, "cannot use {}", turn::VARIABLE)) else {
+        return exit::SOFTWARE.into();
+    };
+
     // Dropping this runtime joins the threads that have looked up host names. The program must be started without any.
-    let lookups = async { tokio::join!(exit_before_start(&config), registered_ports(&config)) };
+    let lookups =
+        async { tokio::join!(exit_before_start(&config, turn.as_ref()), registered_ports(&config)) };
     let Ok((lost, ports)) = runtime().map(|runtime| runtime.block_on(lookups)) else {
         return exit::SOFTWARE.into();
     };
@@ -72,7 +80,7 @@ pub fn with_program(command: &[OsString], config: RunConfig) -> ExitCode {
     }
 
     let Ok(runtime) = runtime() else { return exit::SOFTWARE.into() };
-    let code = runtime.block_on(run_program(command, config, &ports));
+    let code = runtime.block_on(run_program(command, config, &ports, turn.as_ref()));
     // Does not wait for the lookup of a host name.
     runtime.shutdown_background();
     code.into()
@@ -93,7 +101,12 @@ async fn run_sidecar(config: RunConfig, stop: CancellationToken) -> u8 {
     exit::OK
 }
 
-async fn run_program(command: &[OsString], config: RunConfig, registered_ports: &[u16]) -> u8 {
+async fn run_program(
+    command: &[OsString],
+    config: RunConfig,
+    registered_ports: &[u16],
+    turn: Option<&Turn>,
+) -> u8 {
     let client = match client(&config) {
         Ok(client) => client,
         Err(error) => {
@@ -127,7 +140,7 @@ async fn run_program(command: &[OsString], config: RunConfig, registered_ports: 
     let lost = async {
         let Some(code) = lost_exit_code(&config) else { return std::future::pending().await };
         let standing = Standing::new(client.clone(), &config);
-        tracing::info!("stopping, because this version {}", standing.until_lost().await);
+        tracing::info!("stopping, because this version {}", standing.until_lost(turn).await);
         if config.notifies {
             notify::stopping();
         }
@@ -179,17 +192,15 @@ async fn report_crash(client: &Client, config: &RunConfig) {
 }
 
 /// Returns the exit code if the version has lost already. A program that crashes at its start would otherwise be restarted for ever.
-async fn exit_before_start(config: &RunConfig) -> Option<u8> {
+async fn exit_before_start(config: &RunConfig, turn: Option<&Turn>) -> Option<u8> {
     let code = lost_exit_code(config)?;
     let standing = Standing::new(client(config).ok()?, config);
-    let defeat = standing.has_lost().await?;
-    // Its server may still run, and an operator may give that requests again.
     if config.worker.is_some() {
-        tracing::info!("standing by, because this version {defeat}");
-        standing.until_needed().await;
+        standing.stand_by(turn).await;
         return None;
     }
 
+    let defeat = standing.has_lost().await?;
     tracing::info!(
         "not starting, because this version {defeat}; to try again: kengerctl rollout start --again"
     );

@@ -6,6 +6,7 @@ use kenger_sdk::{Client, Consistency, Error, NodeQuery};
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{NamespaceName, NodeStatus, Share};
 
+use super::turn::Turn;
 use crate::process::env;
 use crate::run::config::{KEEP_ASSETS_KEY, RunConfig};
 
@@ -27,20 +28,39 @@ impl Standing {
         Self { client, namespace: config.namespace.clone(), version, is_worker: config.worker.is_some() }
     }
 
-    /// Waits until the version has lost, and returns how.
-    pub(super) async fn until_lost(&self) -> String {
-        loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
-            if let Ok(Some(defeat)) = self.check().await {
-                return defeat;
+    /// Waits until the version has lost, or a worker must give up its `turn`. Returns the reason.
+    pub(super) async fn until_lost(&self, turn: Option<&Turn>) -> String {
+        let lost = async {
+            loop {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                if let Ok(Some(defeat)) = self.check().await {
+                    return defeat;
+                }
             }
+        };
+        let Some(turn) = turn else { return lost.await };
+        tokio::select! {
+            defeat = lost => defeat,
+            () = turn.until_outranked() => "hands the worker over to a newer one".to_owned(),
         }
     }
 
-    /// Waits until a version that has lost is needed again.
-    pub(super) async fn until_needed(&self) {
-        while !matches!(self.check().await, Ok(None)) {
-            tokio::time::sleep(CHECK_INTERVAL).await;
+    /// Waits until a worker may run. If its version has lost, the server may still run, and an operator may give that requests again.
+    pub(super) async fn stand_by(&self, turn: Option<&Turn>) {
+        loop {
+            if let Some(defeat) = self.has_lost().await {
+                tracing::info!("standing by, because this version {defeat}");
+                while !matches!(self.check().await, Ok(None)) {
+                    tokio::time::sleep(CHECK_INTERVAL).await;
+                }
+            }
+
+            let Some(turn) = turn else { return };
+            let has_waited = turn.take().await;
+            if !has_waited || self.has_lost().await.is_none() {
+                return;
+            }
+            turn.release();
         }
     }
 

@@ -13,7 +13,7 @@ use super::definition::Definition;
 use super::history::History;
 use super::release::{Release, Snapshot};
 use super::startup::{self, Failure};
-use super::{account, directories, installed, names, one_off};
+use super::{account, directories, installed, names, one_off, repair};
 use crate::driver::registry::Registry;
 use crate::driver::{self, Backend, Candidate, Deployment, Options, Tool, machines};
 use crate::machine::inventory;
@@ -39,8 +39,8 @@ impl<'a> Units<'a> {
     /// Installs and starts the version, unless it runs.
     pub(super) async fn deploy(
         registry: &'a Registry,
-        definition: Definition,
-        release: Release,
+        mut definition: Definition,
+        mut release: Release,
         options: Options,
         interrupt: &CancellationToken,
     ) -> Result<Deployment<'a, Self>> {
@@ -59,6 +59,9 @@ impl<'a> Units<'a> {
 
         if snapshot.is_some() {
             directories::check(&definition).await?;
+            let highest = Release::all(&release.namespace)?.iter().map(Release::rank).max();
+            definition.invocation.rank = highest.unwrap_or_default().saturating_add(1);
+            release.invocation = Some(definition.invocation.clone());
             Attempt::record(registry, &release, options).await?;
         }
 
@@ -147,7 +150,8 @@ impl Backend for Units<'_> {
 
     async fn make_room(&mut self) -> Result<()> {
         if !self.definition.lifecycle.stop_first {
-            return Ok(());
+            return repair::make_workers_take_turns(self.registry, &self.release, !self.options.is_rollback)
+                .await;
         }
 
         driver::hold_requests(self.registry, self.release.lifecycle.hold_timeout()).await;
@@ -173,7 +177,10 @@ impl Backend for Units<'_> {
 
     async fn await_ready(&mut self, hosts_before: &BTreeSet<Host>) -> Result<Option<Failure>> {
         let Options { is_immediate, is_rollback, .. } = self.options;
-        let is_last_check = (is_immediate || hosts_before.is_empty()) && !is_rollback;
+        let is_last_check = match is_rollback {
+            true => !self.release.has_port(),
+            false => is_immediate || hosts_before.is_empty(),
+        };
         if let Some(failure) = startup::await_version(&self.release, self.is_new(), is_last_check).await? {
             // A queue that is down must not keep the requests on a broken version.
             let is_of_worker = failure.unit.to_string() != self.release.unit().to_string();

@@ -61,6 +61,9 @@ pub(super) struct Invocation {
     pub(super) links: Option<Vec<Link>>,
     #[serde(default)]
     pub(super) env_files: EnvFiles,
+    /// Grows with each version that a command starts. Of two versions of a worker, that with the higher rank runs.
+    #[serde(default)]
+    pub(super) rank: u32,
 }
 
 impl Invocation {

@@ -35,6 +35,15 @@ pub(super) fn cache_directory(namespace: &NamespaceName) -> PathBuf {
     Path::new("/var/cache").join(user(namespace))
 }
 
+pub(super) fn runtime_directory(namespace: &NamespaceName) -> PathBuf {
+    Path::new("/run").join(user(namespace))
+}
+
+/// Returns the file by which the versions of a worker [take turns](crate::run::turn).
+pub(super) fn turn_file(namespace: &NamespaceName, worker: &str) -> PathBuf {
+    runtime_directory(namespace).join(format!(".worker-{worker}"))
+}
+
 /// Returns the name of a namespace's user, and of its directories.
 pub(super) fn user(namespace: &NamespaceName) -> String {
     let is_allowed = |char: char| char.is_ascii_alphanumeric() || "_-".contains(char);

@@ -16,6 +16,7 @@ use super::unit::{Unit, files_in};
 use crate::Result;
 use crate::machine::layout::{Access, Layout, failed};
 use crate::machine::systemd;
+use crate::run::turn;
 
 pub(super) const DIRECTORY: &str = "/var/lib/kenger-deploy";
 
@@ -95,6 +96,15 @@ impl Release {
 
     pub(super) fn has_port(&self) -> bool {
         self.invocation.as_ref().is_none_or(|invocation| invocation.program.is_some())
+    }
+
+    pub(super) fn rank(&self) -> u32 {
+        self.invocation.as_ref().map_or(0, |invocation| invocation.rank)
+    }
+
+    /// Returns the rank of another version that runs this worker instead.
+    pub(super) fn rival_rank(&self, worker: &str) -> Option<u32> {
+        turn::holder(&names::turn_file(&self.namespace, worker)).filter(|rank| *rank != self.rank())
     }
 
     pub(super) fn load(unit: &Unit) -> Result<Self> {

@@ -97,6 +97,9 @@ pub(super) async fn await_version(
     is_last_check: bool,
 ) -> Result<Option<Failure>> {
     let mut failure = await_program(&release.unit(), release).await?;
+    if failure.is_none() && is_new && is_last_check {
+        await_hand_over(release).await?;
+    }
 
     let lifecycle = &release.lifecycle;
     let has_probation = is_new && (lifecycle.stop_first || !lifecycle.workers.is_empty());
@@ -122,6 +125,27 @@ pub(super) async fn await_version(
         };
     }
     Ok(failure)
+}
+
+/// Waits while the workers of older versions finish their jobs, because this version's cannot be judged before they run.
+async fn await_hand_over(release: &Release) -> Result<()> {
+    let drain = Release::all(&release.namespace)?.iter().map(|other| other.lifecycle.drain_timeout()).max();
+    let started = Instant::now();
+    let deadline = started + drain.unwrap_or_default() + PROBATION;
+
+    for name in release.lifecycle.workers.keys() {
+        let mut is_announced = false;
+        while release.rival_rank(name).is_some_and(|rank| rank < release.rank())
+            && Instant::now() < deadline
+            && release.unit().is_running().await?
+        {
+            if started.elapsed() >= PROBATION && !std::mem::replace(&mut is_announced, true) {
+                remark(&format!("  waiting: the previous version's worker {name} finishes its job"));
+            }
+            sleep(STATE_INTERVAL).await;
+        }
+    }
+    Ok(())
 }
 
 pub(super) async fn crashed_worker(release: &Release) -> Result<Option<Failure>> {

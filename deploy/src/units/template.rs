@@ -13,6 +13,7 @@ use crate::Result;
 use crate::machine::layout::{Access, Layout};
 use crate::machine::network::NFT;
 use crate::machine::systemd::{self, HIDDEN_DIRECTORIES, quote, quote_argument};
+use crate::run::turn;
 use crate::units::EARLIER_VARIABLE;
 
 /// The exit code of a version that has lost. Programs, shells and systemd do not use it.
@@ -165,13 +166,21 @@ ExecStopPost=+/bin/sh -c '{SYSTEMCTL} --quiet is-enabled %n || {SYSTEMCTL} --no-
 
     fn worker(&self, name: &str, command: &str) -> Result<String> {
         let drain = self.lifecycle.drain_timeout();
+        let namespace = &self.unit.namespace;
+        let turn = format!(
+            "RuntimeDirectory={}\nRuntimeDirectoryMode=0700\nRuntimeDirectoryPreserve=yes\nEnvironment={}={}:{}\n",
+            names::user(namespace),
+            turn::VARIABLE,
+            self.invocation.rank,
+            names::turn_file(namespace, name).display()
+        );
+
         Ok(format!(
-            "ExecStart={} -- {}\nRestart=always\nRestartSec=3\nSuccessExitStatus=143\nTimeoutStopSec={}\nSyslogIdentifier={}-{name}\n",
+            "{turn}ExecStart={} -- {}\nRestart=always\nRestartSec=3\nSuccessExitStatus=143\nTimeoutStopSec={}\nSyslogIdentifier={namespace}-{name}\n",
             self.supervisor([format!("--worker={name}"), format!("--drain={}s", drain.as_secs())])?,
             // Otherwise `worker | tee log` would never count as crashed.
             self.command_line([SHELL, "-o", "pipefail", "-c", command].map(OsString::from)),
             (drain + STOP_MARGIN).as_secs(),
-            self.unit.namespace
         ))
     }
 

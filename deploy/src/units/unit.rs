@@ -174,6 +174,11 @@ impl Unit {
         stopped.await
     }
 
+    pub(super) async fn main_process(&self) -> Result<Option<Process>> {
+        let [pid] = systemd::properties(&self.to_string(), ["MainPID"]).await?;
+        Ok(pid.parse().ok().and_then(|pid| Process::new(pid).ok()))
+    }
+
     /// Returns true if it starts at boot.
     pub(super) async fn is_enabled(&self) -> bool {
         systemd::systemctl(&["--quiet", "is-enabled", &self.to_string()]).await.is_ok()

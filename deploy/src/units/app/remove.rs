@@ -73,6 +73,7 @@ pub(super) async fn remove(command: &RemoveCommand) -> Result<()> {
     }
 
     delete_directory(&names::cache_directory(namespace))?;
+    delete_directory(&names::runtime_directory(namespace))?;
     if *purge {
         delete_directory(&data)?;
         say(&format!("{namespace} is removed from this machine, with its data"));

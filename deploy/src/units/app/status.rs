@@ -127,8 +127,8 @@ async fn health(registry: &Registry, release: &Release) -> Result<String> {
     for name in release.lifecycle.workers.keys() {
         let worker = unit.worker(name);
         if unit.is_running().await? || worker.is_running().await? {
-            health +=
-                &format!("; worker {name}: {}", describe(&worker, async { "running".to_owned() }).await?);
+            let state = if release.rival_rank(name).is_some() { "standing by" } else { "running" };
+            health += &format!("; worker {name}: {}", describe(&worker, async { state.to_owned() }).await?);
         }
     }
     Ok(health)
