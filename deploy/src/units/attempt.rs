@@ -10,6 +10,7 @@ use kenger_types::{NamespaceName, Revision, ServiceVersion};
 use serde::{Deserialize, Serialize};
 
 use super::names;
+use super::paused::Paused;
 use super::release::{DIRECTORY, Release};
 use super::unit::{Unit, UnitState, files_in};
 use crate::Result;
@@ -79,6 +80,9 @@ impl Attempt {
                         // The version may have had requests, and migrated the data.
                         say(&format!("completing the switch to {}, which was cut off", attempt.version));
                         verdict::promote(registry, id, GATEWAY_TIMEOUT).await?;
+                        if Paused::of(&unit)?.is_some() {
+                            Paused::end(&registry.namespace)?;
+                        }
                     }
                     Some(_) => continue,
                     None => {}

@@ -11,11 +11,13 @@ use super::attempt::Attempt;
 use super::cleanup::{stop_losers, warn_of_overwritten_files};
 use super::definition::Definition;
 use super::history::History;
+use super::paused::Paused;
+use super::pausing::{self, Guard};
 use super::release::{Release, Snapshot};
 use super::startup::{self, Failure};
 use super::{account, directories, installed, names, one_off, repair};
 use crate::driver::registry::Registry;
-use crate::driver::{self, Backend, Candidate, Deployment, Options, Tool, machines};
+use crate::driver::{self, Backend, Candidate, Deployment, OnFailure, Options, Pause, Tool, machines};
 use crate::machine::inventory;
 use crate::machine::network::AUTO_PORTS;
 use crate::process::env::unix_seconds;
@@ -31,6 +33,11 @@ pub(super) struct Units<'a> {
     snapshot: Option<Snapshot>,
     /// The versions that were stopped first.
     suspended: Vec<Release>,
+    /// `None` for a rollback, which goes back after any failure.
+    guard: Option<Guard<'a>>,
+    /// The deployment had paused before this command.
+    was_paused: bool,
+    has_timed_out: bool,
     /// In Unix seconds.
     log_since: u64,
 }
@@ -65,22 +72,63 @@ impl<'a> Units<'a> {
             Attempt::record(registry, &release, options).await?;
         }
 
-        let log_since = unix_seconds();
-        let units =
-            Self { registry, definition, release, options, snapshot, suspended: Vec::new(), log_since };
+        let guard = match options.is_rollback {
+            true => None,
+            false => Some(Guard::new(registry, &release, options, snapshot.is_some()).await?),
+        };
+        let units = Self {
+            registry,
+            was_paused: Paused::of(&release.unit())?.is_some(),
+            definition,
+            release,
+            options,
+            snapshot,
+            suspended: Vec::new(),
+            guard,
+            has_timed_out: false,
+            log_since: unix_seconds(),
+        };
         let mut deployment = Deployment::new(registry, units, options).await?;
         deployment.begin(is_automatic, interrupt).await?;
         Ok(deployment)
     }
 
-    /// Only this process would check them.
-    pub(super) fn has_new_workers(&self) -> bool {
-        self.is_new() && !self.release.lifecycle.workers.is_empty()
+    /// Only this process would check new workers, or end a pause.
+    pub(super) fn needs_this_process(&self) -> Result<bool> {
+        Ok((self.is_new() && !self.release.lifecycle.workers.is_empty()) || self.pause_to_end()?.is_some())
     }
 
     /// Records that the outcome no longer depends on this process.
-    pub(super) fn hand_over(&self) -> Result<()> {
-        if self.is_new() { Attempt::forget(&self.definition.unit) } else { Ok(()) }
+    pub(super) async fn hand_over(&self) -> Result<()> {
+        self.end_pause().await?;
+        if self.is_unproven() { Attempt::forget(&self.definition.unit) } else { Ok(()) }
+    }
+
+    /// Watching another version that runs ends no pause.
+    fn pause_to_end(&self) -> Result<Option<Paused>> {
+        Ok(Paused::read(&self.release.namespace)?.filter(|_| self.is_unproven() || self.options.is_rollback))
+    }
+
+    /// Needs the application's lock.
+    async fn end_pause(&self) -> Result<()> {
+        let Some(paused) = self.pause_to_end()? else { return Ok(()) };
+        if paused.version != *self.version() && pausing::is_stalled(&Release::load(&paused.unit())?).await? {
+            paused.unit().stop().await?;
+        }
+        Paused::end(&paused.namespace)?;
+        paused.forget_version(self.version()).await
+    }
+
+    async fn arm(&mut self) -> Result<()> {
+        match &mut self.guard {
+            Some(guard) => guard.arm().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Returns true unless an earlier command has seen the version start successfully.
+    fn is_unproven(&self) -> bool {
+        self.is_new() || self.was_paused
     }
 
     fn version(&self) -> &ServiceVersion {
@@ -116,7 +164,7 @@ impl Backend for Units<'_> {
         Candidate {
             version: self.version().clone(),
             is_new: self.is_new(),
-            was_complete: !self.is_new(),
+            was_complete: !self.is_unproven(),
             uses_registry: true,
             expects_route: self.release.has_port(),
             rollback_command: self.rollback_command(),
@@ -144,31 +192,45 @@ impl Backend for Units<'_> {
         self.definition.report_links();
         self.definition.warnings().iter().for_each(|warning| warn(warning));
         say(&format!("starting {} {} as {unit}", unit.namespace, unit.version));
+        if self.guard.is_some() {
+            self.definition.lift_start_timeout()?;
+        }
         self.definition.install().await?;
         self.release.save()
     }
 
     async fn make_room(&mut self) -> Result<()> {
-        if !self.definition.lifecycle.stop_first {
-            return repair::make_workers_take_turns(self.registry, &self.release, !self.options.is_rollback)
-                .await;
+        let Definition { unit, lifecycle, .. } = &self.definition;
+        let is_rollback = self.options.is_rollback;
+        if lifecycle.stop_first {
+            driver::hold_requests(self.registry, lifecycle.hold_timeout()).await;
+            self.suspended = startup::running_beside(unit).await?;
+        } else {
+            self.suspended = pausing::superseded_by(unit, is_rollback).await?;
         }
 
-        driver::hold_requests(self.registry, self.release.lifecycle.hold_timeout()).await;
-        self.suspended = startup::running_beside(&self.definition.unit).await?;
+        let goes_back = lifecycle.on_failure == Some(OnFailure::Rollback) && !is_rollback;
         for other in &self.suspended {
-            say(&format!("stopping {} first", other.version));
-            other.unit().suspend_within(self.definition.lifecycle.drain_timeout()).await?;
+            let plan = match goes_back && other.outcome.is_good() {
+                true => format!("; it starts again if {} fails (--on-failure rollback)", unit.version),
+                false => String::new(),
+            };
+            say(&format!("stopping {} first{plan}", other.version));
+            other.unit().suspend_within(lifecycle.drain_timeout()).await?;
         }
-        Ok(())
+        repair::make_workers_take_turns(self.registry, &self.release, !is_rollback).await
     }
 
     async fn run_jobs(&mut self, interrupt: &CancellationToken) -> Result<Option<Failure>> {
+        if self.definition.lifecycle.before.is_some() {
+            self.arm().await?;
+        }
         let failure = one_off::run_before(&self.definition, interrupt).await?;
         Ok(failure.map(|failure| self.with_start_hint(failure)))
     }
 
     async fn start(&mut self) -> Result<Option<Failure>> {
+        self.arm().await?;
         self.release.is_pending = false;
         self.release.is_stopped = false;
         self.release.save()?;
@@ -181,7 +243,10 @@ impl Backend for Units<'_> {
             true => !self.release.has_port(),
             false => is_immediate || hosts_before.is_empty(),
         };
-        if let Some(failure) = startup::await_version(&self.release, self.is_new(), is_last_check).await? {
+        if let Some(failure) =
+            startup::await_version(&self.release, self.is_unproven(), is_last_check).await?
+        {
+            self.has_timed_out = failure.is_timeout();
             // A queue that is down must not keep the requests on a broken version.
             let is_of_worker = failure.unit.to_string() != self.release.unit().to_string();
             if !(is_rollback && is_of_worker && self.release.has_port()) {
@@ -194,7 +259,7 @@ impl Backend for Units<'_> {
 
     /// Members of earlier releases accept no reports of crashes.
     async fn find_crash(&self) -> Result<Option<Failure>> {
-        if self.is_new() { startup::crashed_worker(&self.release).await } else { Ok(None) }
+        if self.is_unproven() { startup::crashed_worker(&self.release).await } else { Ok(None) }
     }
 
     async fn leave_paused(&self) -> Result<()> {
@@ -202,6 +267,10 @@ impl Backend for Units<'_> {
     }
 
     async fn confirm(&mut self) -> Result<()> {
+        // Otherwise the command has handed over already, and has no lock.
+        if self.options.is_immediate {
+            self.end_pause().await?;
+        }
         History::update(self.registry, |history| history.confirm(self.version(), self.options.is_rollback))
             .await?;
         Ok(())
@@ -224,6 +293,15 @@ impl Backend for Units<'_> {
 
     async fn explain(&self, failure: &Failure) -> CommandError {
         failure.to_error(&self.definition, self.log_since).await
+    }
+
+    async fn pause(&mut self) -> Result<Option<Pause>> {
+        let Some(guard) = &self.guard else { return Ok(None) };
+        let pause = guard.pause(self.has_timed_out).await?;
+        if pause.is_some() {
+            warn_of_overwritten_files(self.registry, self.version()).await?;
+        }
+        Ok(pause)
     }
 
     async fn begin_withdrawal(&mut self) -> Result<()> {

@@ -6,6 +6,7 @@ use kenger_types::{ServiceVersion, Share, text};
 use tokio::time::{Instant, sleep};
 
 use super::attempt::Attempt;
+use super::paused::Paused;
 use super::release::Release;
 use super::unit::{DRAIN_PATIENCE, STATE_INTERVAL, Unit};
 use crate::driver::registry::Registry;
@@ -68,7 +69,7 @@ pub(super) struct Withdrawn {
     pub(super) rollback: Option<ServiceVersion>,
 }
 
-/// Removes what SIGKILL, a reboot or a power cut has left of a deployment. Needs the application's lock.
+/// Removes what SIGKILL, a reboot or a power cut has left of a deployment, unless that is [`Paused`]. Needs the application's lock.
 pub(super) async fn withdraw_pending(registry: &Registry) -> Result<Withdrawn> {
     withdraw(registry, true).await
 }
@@ -83,6 +84,7 @@ async fn withdraw(registry: &Registry, may_switch: bool) -> Result<Withdrawn> {
     let mut pending = Release::all(namespace)?;
     pending.retain(|release| release.is_pending);
 
+    let paused = Paused::displacing(namespace)?.map(|paused| paused.version);
     let mut withdrawn = Withdrawn::default();
     for release in &pending {
         let version = &release.version;
@@ -93,14 +95,16 @@ async fn withdraw(registry: &Registry, may_switch: bool) -> Result<Withdrawn> {
             )));
         }
         registry.abort_if_orphaned(version).await?;
-        release.remove().await?;
-        withdrawn.deployments.insert(version.clone());
+        if paused.as_ref() != Some(version) {
+            release.remove().await?;
+            withdrawn.deployments.insert(version.clone());
+        }
     }
 
     for attempt in Attempt::settle_all(registry, may_switch).await? {
         if attempt.is_rollback {
             withdrawn.rollback = Some(attempt.version);
-        } else {
+        } else if paused.as_ref() != Some(&attempt.version) {
             withdrawn.deployments.insert(attempt.version);
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use kenger_types::NamespaceName;
 
 use super::definition::Definition;
+use super::paused::Paused;
 use super::release::Release;
 use super::{environment, legacy};
 use crate::driver::registry::Registry;
@@ -13,8 +14,13 @@ use crate::{CommandError, Result};
 /// How long a command waits for the registry if it also works without it.
 pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns the stable version if this machine has it. Otherwise the last good one that starts at boot, or any such, or the latest.
+/// Returns the version whose [paused](Paused) deployment has stopped the old one, or the stable version if this machine has it.
+/// Otherwise the last good one that starts at boot, or any such, or the latest.
 pub(super) async fn find_current(registry: &Registry) -> Result<Option<Release>> {
+    if let Some(paused) = Paused::displacing(&registry.namespace)? {
+        return Release::load(&paused.unit()).map(Some);
+    }
+
     let mut releases = Release::all(&registry.namespace)?;
     if let Ok(Ok(Some(stable))) = tokio::time::timeout(LOOKUP_TIMEOUT, registry.stable_version()).await
         && let Some(index) = releases.iter().position(|release| release.version == stable)

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use kenger_types::inventory::worker_name;
 use kenger_types::parse;
 use serde::{Deserialize, Serialize};
 
+use crate::driver::OnFailure;
 use crate::{CommandError, Result, driver};
 
 /// Unlike dash, it replaces itself with a simple command, which then gets the stop signal.
@@ -28,6 +29,7 @@ pub(super) struct Lifecycle {
     /// Commands by name.
     pub(super) workers: BTreeMap<String, String>,
     pub(super) stop_first: bool,
+    pub(super) on_failure: Option<OnFailure>,
     pub(super) keep_assets: Option<bool>,
     start_seconds: Option<u64>,
     drain_seconds: Option<u64>,
@@ -55,9 +57,11 @@ impl Lifecycle {
     /// Returns the names and values of the flags that differ from the defaults.
     pub(super) fn flags(&self) -> impl Iterator<Item = (&'static str, String)> {
         let time = |seconds: Option<u64>| seconds.map(|seconds| format!("{seconds}s"));
+        let on_failure = self.on_failure.and_then(|action| action.to_possible_value());
         let flags = [
             ("before", self.before.clone()),
             ("stop-first", self.stop_first.then(|| "true".to_owned())),
+            ("on-failure", on_failure.map(|action| action.get_name().to_owned())),
             ("keep-assets", self.keep_assets.map(|keeps| keeps.to_string())),
             ("start-timeout", time(self.start_seconds)),
             ("drain-timeout", time(self.drain_seconds)),
@@ -74,6 +78,10 @@ pub(super) struct LifecycleFlags {
     /// Later commands keep this setting
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = parse::boolean)]
     stop_first: Option<bool>,
+    /// What happens if a version fails after it or --before has run, and may have changed the data. Later commands keep this setting
+    /// [default: pause]
+    #[arg(long, value_name = "ACTION")]
+    on_failure: Option<OnFailure>,
     /// Keep the replaced version running for an hour, without its workers, so that open pages can load its assets [default: only
     /// for `kenger files`]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = parse::boolean)]
@@ -100,6 +108,7 @@ impl LifecycleFlags {
 
     pub(super) fn apply(&self, lifecycle: &mut Lifecycle) {
         lifecycle.stop_first = self.stop_first.unwrap_or(lifecycle.stop_first);
+        lifecycle.on_failure = self.on_failure.or(lifecycle.on_failure);
         lifecycle.keep_assets = self.keep_assets.or(lifecycle.keep_assets);
         lifecycle.start_seconds = self.start_timeout.or(lifecycle.start_seconds);
         lifecycle.drain_seconds = self.drain_timeout.or(lifecycle.drain_seconds);

@@ -2,12 +2,13 @@
 //!
 //! This command supervises nothing. The leader decides the rollout, `kenger run` stops a version that has lost, and the unit enables
 //! itself once it serves and disables itself once it has lost. Wherever the outcome depends on this process, stop signals wait.
+//! A failure after the old version was stopped leaves the deployment [`paused`].
 //!
 //! Modules use each other in one direction: [`files`], [`lifecycle`], [`links`], [`names`], [`python`] ← [`environment`], [`resolve`],
 //! [`unit`](mod@unit) ← [`env_files`], [`expansion`], [`program`], [`recovery`] ← [`definition`] ← [`account`], [`diagnosis`],
-//! [`directories`], [`pinning`], [`release`] ← [`attempt`], [`copied_environments`], [`history`], [`link_warnings`], [`template`] ←
-//! [`interpreters`], [`legacy`] ← [`cleanup`], [`installed`], [`startup`] ← [`turn`] ← [`one_off`], [`repair`], [`settings`] ←
-//! [`backend`] ← [`rollback`] ← [`app`].
+//! [`directories`], [`pinning`], [`release`], [`variables`] ← [`paused`] ← [`attempt`], [`copied_environments`], [`history`],
+//! [`link_warnings`], [`template`] ← [`interpreters`], [`legacy`] ← [`cleanup`], [`installed`], [`startup`] ← [`pausing`], [`turn`] ←
+//! [`one_off`], [`repair`], [`settings`] ← [`backend`] ← [`resumption`], [`rollback`] ← [`app`].
 //! The [`driver`] has the sequence of a deployment, and [`backend`] is its back end.
 
 mod account;
@@ -32,6 +33,8 @@ mod link_warnings;
 mod links;
 mod names;
 mod one_off;
+mod paused;
+mod pausing;
 mod pinning;
 mod program;
 mod python;
@@ -39,6 +42,7 @@ pub mod recovery;
 mod release;
 pub mod repair;
 mod resolve;
+mod resumption;
 mod rollback;
 mod settings;
 mod startup;
@@ -64,13 +68,14 @@ use crate::driver::registry::Registry;
 use crate::driver::{self, Backend, Options, conflict};
 use crate::machine::systemd;
 use crate::process::signals::StopSignals;
-use crate::process::terminal::remark;
+use crate::process::terminal::{remark, say};
 use crate::{CommandError, Result, block_on};
 use attempt::Attempt;
 use backend::Units;
 use definition::Definition;
 use files::Files;
 use history::History;
+use paused::Paused;
 use release::{Outcome, Release};
 use settings::Settings;
 use turn::lock;
@@ -159,8 +164,20 @@ impl DeployCommand {
                 None => return Ok(()),
             },
         };
-        Box::pin(deploy(self, registry, lock)).await
+        let start = match &self.version {
+            Some(version) if !self.rollback => Start::Version(self, version),
+            _ => Start::Rollback(self),
+        };
+        Box::pin(deploy(start, registry, lock)).await
     }
+}
+
+/// What a deployment begins with.
+#[derive(Clone, Copy)]
+enum Start<'a> {
+    Version(&'a DeployCommand, &'a ServiceVersion),
+    Rollback(&'a DeployCommand),
+    Resume(&'a Paused),
 }
 
 /// Returns a token that Ctrl-C cancels. Unlike a lost terminal, that withdraws a version that has not started yet.
@@ -176,15 +193,16 @@ fn listen_for_interrupt() -> Result<CancellationToken> {
     Ok(interrupt)
 }
 
-async fn deploy(command: &DeployCommand, registry: Registry, lock: File) -> Result<()> {
-    let registry = if command.rollback { registry.for_rollback()? } else { registry };
+async fn deploy(start: Start<'_>, registry: Registry, lock: File) -> Result<()> {
+    let is_rollback = matches!(start, Start::Rollback(_));
+    let registry = if is_rollback { registry.for_rollback()? } else { registry };
     let mut lock = Some(lock);
-    let result = Box::pin(start_and_follow(command, &registry, &mut lock)).await;
+    let result = Box::pin(start_and_follow(start, &registry, &mut lock)).await;
     if lock.is_some() {
         // If this fails, as during a shutdown, the next command repeats it.
         let _ = Attempt::settle_all(&registry, false).await;
     }
-    if !command.rollback && matches!(result, Err(CommandError::RolloutFailed(_) | CommandError::Usage(_))) {
+    if !is_rollback && matches!(result, Err(CommandError::RolloutFailed(_) | CommandError::Usage(_))) {
         // The deployment's error is the one to report.
         let _ = History::update(&registry, History::record_failure).await;
     }
@@ -192,16 +210,12 @@ async fn deploy(command: &DeployCommand, registry: Registry, lock: File) -> Resu
 }
 
 /// Releases the lock once the outcome no longer depends on this process.
-async fn start_and_follow(
-    command: &DeployCommand,
-    registry: &Registry,
-    lock: &mut Option<File>,
-) -> Result<()> {
+async fn start_and_follow(start: Start<'_>, registry: &Registry, lock: &mut Option<File>) -> Result<()> {
     let mut stop = StopSignals::listen()?;
     let interrupt = listen_for_interrupt()?;
 
-    let mut deployment = match &command.version {
-        Some(version) if !command.rollback => {
+    let mut deployment = match start {
+        Start::Version(command, version) => {
             let (definition, release, options) = tokio::select! {
                 biased;
                 () = stop.next() => return Err(CommandError::Declined),
@@ -212,14 +226,15 @@ async fn start_and_follow(
             }
             Units::deploy(registry, definition, release, options, &interrupt).await?
         }
-        _ => match rollback::begin(command, registry, &interrupt).await? {
+        Start::Resume(paused) => resumption::begin(paused, registry, &interrupt).await?,
+        Start::Rollback(command) => match rollback::begin(command, registry, &interrupt).await? {
             Some(deployment) => deployment,
             None => return Ok(()),
         },
     };
 
     let mut stage = None;
-    if deployment.needs_this_process() || deployment.backend.has_new_workers() {
+    if deployment.needs_this_process() || deployment.backend.needs_this_process()? {
         let established = deployment.establish().await?;
         if deployment.options.is_immediate {
             return deployment.conclude(established).await;
@@ -227,7 +242,7 @@ async fn start_and_follow(
         stage = Some(established);
     }
 
-    deployment.backend.hand_over()?;
+    deployment.backend.hand_over().await?;
     *lock = None;
     let follow = async {
         let stage = match stage {
@@ -242,7 +257,7 @@ async fn start_and_follow(
     }
 }
 
-/// Checks the command line, and starts nothing.
+/// Checks the command line, and starts nothing. It may stop a stalled version of the same name.
 async fn prepare(
     command: &DeployCommand,
     registry: &Registry,
@@ -259,12 +274,19 @@ async fn prepare(
 
     let RolloutFlags { now, again, replace, .. } = command.rollout;
     let again = again || withdrawn.deployments.contains(version);
-    let replace = conflict::may_replace(registry, replace).await?;
+    let paused = Paused::read(&command.namespace)?;
+    let own_pause = paused.as_ref().filter(|paused| paused.version == *version);
+    let again = again || own_pause.is_some();
+    let active = if paused.is_some() { registry.active_rollout().await? } else { None };
+    let is_abandoned =
+        active.zip(paused.as_ref()).is_some_and(|(active, paused)| active.to == paused.version);
+    let replace = conflict::may_replace(registry, replace || (is_abandoned && own_pause.is_none())).await?;
     // It has no rollout yet, which would reject this deployment.
     if let Some(other) = history.releases.first().filter(|other| other.version != *version)
         && other.outcome == Outcome::Undecided
         && !(now || replace)
         && matches!(other.unit().state().await?, UnitState::Starting(_))
+        && !pausing::is_stalled(other).await?
     {
         let problem = format!("{} is still starting; add --wait, or --replace", other.version);
         return Err(CommandError::Conflict(problem));
@@ -273,13 +295,19 @@ async fn prepare(
     let is_comparable = definition.has_port() && previous.as_ref().is_none_or(Release::has_port);
     let is_immediate = now
         || !is_comparable
+        || own_pause.is_some_and(|paused| paused.is_immediate)
         || definition.lifecycle.stop_first
         || (previous.is_none() && registry.is_abandoned().await?);
     let options =
         Options { is_immediate, is_rollback: false, skips_jobs: command.skips_before, again, replace };
     if let Some(running) = previous.filter(|_| is_running) {
-        check_unchanged(&definition, &running, registry).await?;
-        return Ok((definition, running, options));
+        match check_unchanged(&definition, &running, registry).await {
+            Err(CommandError::Conflict(_)) if pausing::is_stalled(&running).await? => {
+                say(&format!("stopping {version}, which has not started, to deploy it anew"));
+                running.unit().stop().await?;
+            }
+            checked => return checked.map(|()| (definition, running, options)),
+        }
     }
 
     let files = Files::read(&definition.directory, definition.invocation.program.as_deref());

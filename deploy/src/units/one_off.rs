@@ -12,7 +12,7 @@ use super::environment;
 use super::lifecycle::SHELL;
 use super::startup::Failure;
 use super::template::ENV;
-use super::unit::Unit;
+use super::unit::{STATE_INTERVAL, Unit};
 use crate::Result;
 use crate::machine::systemd;
 use crate::process::env::unix_seconds;
@@ -20,10 +20,10 @@ use crate::process::exit;
 use crate::process::signals::StopSignals;
 use crate::process::terminal::say;
 
-const BEFORE_TIMEOUT: &str = "1h";
 const COMMAND_VARIABLE: &str = "KENGER_COMMAND";
 
-/// Runs the command of `--before`. It logs to the journal, so that a lost terminal does not interrupt a migration. Ctrl-C does.
+/// Runs the command of `--before`. It logs to the journal, so that a lost terminal does not interrupt a migration. Only Ctrl-C
+/// does. The command has ended when this returns.
 pub(super) async fn run_before(
     definition: &Definition,
     interrupt: &CancellationToken,
@@ -33,9 +33,8 @@ pub(super) async fn run_before(
     let since = unix_seconds();
     say(&format!("running {script}"));
 
-    let timeout = format!("--property=TimeoutStartSec={BEFORE_TIMEOUT}");
     let identifier = format!("--property=SyslogIdentifier={}-before", unit.namespace);
-    let options = ["--service-type=oneshot", &timeout, &identifier];
+    let options = ["--service-type=oneshot", &identifier];
     let mut command =
         systemd_run(definition, &unit, &options, [SHELL, "-c", script].map(String::from).into());
     let problem = tokio::select! {
@@ -49,6 +48,13 @@ pub(super) async fn run_before(
         }
         () = interrupt.cancelled() => "was interrupted".to_owned(),
     };
+
+    // The unit outlives a systemd-run that was killed, or has lost its connection.
+    while !interrupt.is_cancelled() && unit.is_running().await? {
+        tokio::time::sleep(STATE_INTERVAL).await;
+    }
+    // Fails if it is gone.
+    let _ = unit.suspend().await;
     Ok(Some(Failure::new(unit, format!("was not started, because --before {problem}"))))
 }
 

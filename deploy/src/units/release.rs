@@ -149,7 +149,7 @@ pub(super) struct Snapshot {
 
 impl Snapshot {
     fn existing_files(unit: &Unit) -> Vec<(PathBuf, Access)> {
-        let units = unit.files().into_iter();
+        let units = unit.files().into_iter().chain([unit.first_start_file()]);
         let private = [unit.environment_file(), unit.pinned_environment_file(), path(&unit.stem)]
             .map(|path| (path, Access::Owner));
         units.map(|path| (path, Access::Everyone)).chain(private).filter(|(path, _)| path.is_file()).collect()
@@ -175,6 +175,8 @@ impl Snapshot {
                 fs::remove_file(&path).map_err(failed(&path))?;
             }
         }
+        // Fails if it has the operator's drop-ins.
+        let _ = unit.first_start_file().parent().map(fs::remove_dir);
         for (path, text, access) in &self.files {
             Layout::System.write(path, text, *access)?;
         }

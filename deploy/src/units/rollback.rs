@@ -11,6 +11,7 @@ use super::DeployCommand;
 use super::backend::Units;
 use super::cleanup::{stop_losers, warn_of_overwritten_files, withdraw_before_rollback};
 use super::history::{History, Plan};
+use super::paused::Paused;
 use super::release::Release;
 use super::{installed, repair};
 use crate::driver::registry::Registry;
@@ -27,9 +28,12 @@ pub(super) async fn begin<'a>(
 ) -> Result<Option<Deployment<'a, Units<'a>>>> {
     let withdrawn = withdraw_before_rollback(registry).await?;
     let history = History::update(registry, History::settle).await?;
+    let is_paused = Paused::displacing(&registry.namespace)?.is_some();
     let version = match command.version.as_ref().or(withdrawn.rollback.as_ref()) {
         Some(version) => version.clone(),
-        None if !withdrawn.deployments.is_empty() => installed::current(registry).await?.version,
+        None if !withdrawn.deployments.is_empty() && !is_paused => {
+            installed::current(registry).await?.version
+        }
         None => match plan(registry, &history).await? {
             Plan::Stay(version) => {
                 say(&format!(
@@ -73,8 +77,8 @@ pub(super) async fn begin<'a>(
         warn(&problem);
     }
 
-    // Two versions conflict if one of them locks the data.
-    release.lifecycle.stop_first |= installed::current(registry).await?.lifecycle.stop_first;
+    // Two versions conflict if one of them locks the data. A paused one is stopped anyway, and leaves no setting behind.
+    release.lifecycle.stop_first |= !is_paused && installed::current(registry).await?.lifecycle.stop_first;
     command.settings.lifecycle.apply(&mut release.lifecycle);
     let definition = installed::definition(&release, registry)?;
     release.invocation = Some(definition.invocation.clone());
@@ -110,6 +114,10 @@ fn find(registry: &Registry, version: &ServiceVersion) -> Result<Release> {
 
 /// Returns what a rollback would do, and changes nothing.
 pub(super) async fn plan(registry: &Registry, history: &History) -> Result<Plan> {
+    if let Some(version) = before_pause(registry, history).await? {
+        return Ok(Plan::Start(version));
+    }
+
     match history.rollouts.first().filter(|rollout| rollout.state.is_active()) {
         // Another machine is rolling back.
         Some(active) if registry.is_rollback(active).await? => Ok(Plan::Start(active.to.clone())),
@@ -121,6 +129,17 @@ pub(super) async fn plan(registry: &Registry, history: &History) -> Result<Plan>
             ))
         }),
     }
+}
+
+/// Returns the version that a paused deployment was to replace, unless other machines have moved on to a third one.
+async fn before_pause(registry: &Registry, history: &History) -> Result<Option<ServiceVersion>> {
+    let Some(paused) = Paused::read(&registry.namespace)? else { return Ok(None) };
+    let stable = registry.stable_version().await?.filter(|stable| *stable != paused.version);
+    let old = paused.displaced.or(stable.clone());
+    Ok(old.filter(|old| {
+        stable.is_none_or(|stable| stable == *old)
+            && history.releases.iter().any(|release| release.version == *old)
+    }))
 }
 
 /// Ends a rollout, and stops its canary. Returns the stable version if it has to be started first.

@@ -20,7 +20,7 @@ use super::recovery::{RecoveredVersion, Recovery};
 use super::release::Release;
 use super::repair::warn_of_links_to_siblings;
 use super::resolve::Location;
-use super::unit::Unit;
+use super::unit::{Unit, UnitState};
 use super::variables::{self, VariableFlags};
 use super::{installed, link_warnings, names, resolve};
 use crate::driver::registry::Registry;
@@ -137,7 +137,7 @@ impl Settings {
         } else if definition.links().is_empty() {
             warn_of_links_to_siblings(&definition);
         }
-        if !self.keeps_code && !definition.unit.is_running().await? {
+        if !self.keeps_code && !matches!(definition.unit.state().await?, UnitState::Ready) {
             self.reject_foreign_code(&definition, old.as_ref(), &versions)?;
         }
         Ok(definition)

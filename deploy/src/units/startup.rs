@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kenger_types::text;
+use procfs::Current;
 use tokio::time::{Instant, sleep};
 
 use super::definition::Definition;
@@ -39,6 +40,10 @@ enum FailedStart {
 impl Failure {
     pub(super) fn new(unit: Unit, problem: String) -> Self {
         Self { unit, problem, start: None }
+    }
+
+    pub(super) fn is_timeout(&self) -> bool {
+        self.start == Some(FailedStart::Timeout)
     }
 
     /// `since` is the start of the log, in Unix seconds.
@@ -169,6 +174,21 @@ pub(super) async fn await_program(unit: &Unit, release: &Release) -> Result<Opti
         if *user == names::user(namespace) { ", and saw nothing else of /home and /root" } else { "" };
     let problem = format!("{problem}\nIt ran as {user} in {}{sandbox}.", directory.display());
     Ok(Some(Failure { unit: unit.clone(), problem, start: Some(start) }))
+}
+
+/// Returns true if a version that has never been healthy has outlasted its start timeout, or is being restarted.
+pub(super) async fn is_overdue(release: &Release) -> Result<bool> {
+    let unit = release.unit();
+    if !unit.first_start_file().exists() {
+        return Ok(false);
+    }
+
+    let [restarts] = systemd::properties(&unit.to_string(), ["NRestarts"]).await?;
+    let age = unit.main_process().await?.and_then(|process| {
+        let started_seconds = process.stat().ok()?.starttime / procfs::ticks_per_second();
+        procfs::Uptime::current().ok()?.uptime_duration().checked_sub(Duration::from_secs(started_seconds))
+    });
+    Ok(!matches!(&*restarts, "" | "0") || age.is_some_and(|age| age >= release.lifecycle.start_timeout()))
 }
 
 /// Returns the application's other running versions.

@@ -4,10 +4,13 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::Duration;
 
+use kenger_types::NamespaceName;
+
 use super::definition::Definition;
 use super::environment::{self, Variable};
 use super::lifecycle::SHELL;
 use super::names;
+use super::paused::Paused;
 use super::unit::Unit;
 use crate::Result;
 use crate::machine::layout::{Access, Layout};
@@ -24,6 +27,7 @@ const UNIT_START_TIMEOUT_MIN: Duration = Duration::from_secs(300);
 const STOP_MARGIN: Duration = Duration::from_secs(10);
 /// The hooks run as root, so they must not search the application's `PATH`.
 const SYSTEMCTL: &str = "/bin/systemctl";
+const SYSTEMD_RUN: &str = "/usr/bin/systemd-run";
 pub(super) const ENV: &str = "/usr/bin/env";
 const RESTART: &str = "Restart=always\nRestartSec=1\n";
 /// Without a program, the unit only starts and stops the workers.
@@ -43,8 +47,14 @@ impl Definition {
             )?;
         }
         let main = if self.has_port() { self.server()? + RESTART } else { WORKERS_ONLY.to_owned() };
-        self.write(&self.unit, "", &(main + &self.supervision()))?;
+        self.write(&self.unit, "", &(main + &self.supervision()?))?;
         systemd::systemctl(&["daemon-reload"]).await
+    }
+
+    /// Precedes [`Self::install`] for a new version, whose first start may be a migration of any length.
+    pub(super) fn lift_start_timeout(&self) -> Result<()> {
+        let text = "# Written by `kenger deploy`, and deleted once the version is healthy.\n[Service]\nTimeoutStartSec=infinity\n";
+        Layout::System.write(&self.unit.first_start_file(), text, Access::Everyone)
     }
 
     fn install_variables(&self) -> Result<()> {
@@ -148,20 +158,30 @@ SyslogIdentifier={namespace}
         format!("{mounts}Environment={}\n", quote(format!("{EARLIER_VARIABLE}={}", directories.join("\n"))))
     }
 
-    fn supervision(&self) -> String {
+    fn supervision(&self) -> Result<String> {
         // Not by `Wants=` and `After=`: the restart of a crashed server would wait for a worker's job.
         let names = self.lifecycle.workers.keys();
         let mut workers: String = names.map(|name| format!(" {}", self.unit.worker(name))).collect();
         if !workers.is_empty() {
             workers = format!("ExecStartPost=-+{SYSTEMCTL} --no-block start{workers}\n");
         }
-        format!(
+
+        let namespace = &self.unit.namespace;
+        let first_start = self.unit.first_start_file();
+        Ok(format!(
             r#"{workers}# A version is restarted, also after a reboot, from when it first serves until it loses a rollout.
-ExecStartPost=+/bin/sh -c '{SYSTEMCTL} --quiet is-enabled %n || {SYSTEMCTL} --quiet enable %n'
+ExecStartPost=+/bin/sh -c 'if [ -e {file} ]; then /bin/rm {file}; /bin/rmdir --ignore-fail-on-non-empty {directory}; \
+    else {SYSTEMCTL} --quiet is-enabled %n && exit; fi; {SYSTEMCTL} --quiet enable %n'
 ExecStopPost=+/bin/sh -c '[ "$$EXIT_STATUS" != {LOST} ] || {SYSTEMCTL} --quiet disable %n'
 ExecStopPost=+/bin/sh -c '{SYSTEMCTL} --quiet is-enabled %n || {SYSTEMCTL} --no-block stop %n'
-"#
-        )
+# A deployment continues if its version becomes healthy after the command has ended.
+ExecStartPost=-+/bin/sh -c '[ ! -e {paused} ] || exec "$$@"' sh {SYSTEMD_RUN} {resumption}
+"#,
+            file = first_start.display(),
+            directory = first_start.parent().unwrap_or(&first_start).display(),
+            paused = Paused::file(namespace).display(),
+            resumption = Vec::from_iter(resumption(namespace)?.iter().map(quote_argument)).join(" "),
+        ))
     }
 
     fn worker(&self, name: &str, command: &str) -> Result<String> {
@@ -249,6 +269,30 @@ RestrictSUIDSGID=yes
         }
         text
     }
+}
+
+/// Returns the arguments of `systemd-run` for a [resumption](super::resumption). It gets neither the application's variables nor its
+/// drop-ins.
+fn resumption(namespace: &NamespaceName) -> Result<Vec<String>> {
+    let unit = format!("--unit=kenger-resume-{namespace}");
+    let program = systemd::program()?;
+    let words = [
+        "--quiet",
+        "--collect",
+        "--no-block",
+        &unit,
+        &program.to_string_lossy(),
+        "app",
+        "resume",
+        "--",
+        namespace.as_str(),
+    ];
+    Ok(words.map(str::to_owned).into())
+}
+
+pub(super) async fn start_resumption(namespace: &NamespaceName) -> Result<()> {
+    let arguments = resumption(namespace)?;
+    systemd::run(SYSTEMD_RUN, &Vec::from_iter(arguments.iter().map(String::as_str))).await.map(drop)
 }
 
 fn escaped_if_hidden(path: &Path) -> Option<String> {

@@ -10,7 +10,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::attempt::Attempt;
 use super::cleanup::withdraw_pending;
 use super::history::History;
+use super::paused::Paused;
 use super::release::{Outcome, Release};
+use super::startup;
 use super::unit::files_in;
 use crate::driver::registry::Registry;
 use crate::machine::layout::{Layout, failed};
@@ -22,7 +24,7 @@ const QUEUE_DIRECTORY: &str = "/run/kenger-deploy";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A good rollout may be blocked briefly, as while it waits for requests.
 const BLOCKED_PATIENCE: Duration = Duration::from_secs(60);
-/// Longer than `--before` and a start may take.
+/// Longer than a usual `--before` and the longest start.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(3 * 3_600);
 
 /// Keeps other commands from changing an application until the file is dropped.
@@ -99,6 +101,16 @@ async fn is_free(
     unblocked_at: &mut Instant,
 ) -> Result<bool> {
     let mut history = History::read(registry).await?;
+    // No command would end its rollout.
+    if let Some(paused) = Paused::read(&registry.namespace)?
+        && history.rollouts.first().is_none_or(|last| !last.state.is_active() || last.to == paused.version)
+    {
+        let unit = paused.unit();
+        let is_starting = paused.awaits_health && unit.is_running().await?;
+        return Ok(!unit.before().is_running().await?
+            && (!is_starting || startup::is_overdue(&Release::load(&unit)?).await?));
+    }
+
     if let Some(active) = history.rollouts.first().filter(|rollout| rollout.state.is_active()) {
         if !registry.gives_way(active).await? {
             *unblocked_at = Instant::now();
@@ -109,7 +121,7 @@ async fn is_free(
     // A version that is starting has no rollout yet.
     history.settle();
     match history.releases.first().filter(|latest| latest.outcome == Outcome::Undecided) {
-        Some(latest) => Ok(!latest.unit().is_running().await?),
+        Some(latest) => Ok(!latest.unit().is_running().await? || startup::is_overdue(latest).await?),
         None => Ok(true),
     }
 }

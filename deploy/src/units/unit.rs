@@ -104,6 +104,11 @@ impl Unit {
             .collect()
     }
 
+    /// Returns the drop-in that exists until the version has been healthy for the first time.
+    pub(super) fn first_start_file(&self) -> PathBuf {
+        Path::new(systemd::UNIT_DIRECTORY).join(format!("{self}.d/first-start.conf"))
+    }
+
     pub(super) fn environment_file(&self) -> PathBuf {
         Layout::System.app_file(&format!("{}.env", self.stem))
     }
@@ -120,6 +125,12 @@ impl Unit {
 
     pub(super) async fn is_running(&self) -> Result<bool> {
         Ok(!matches!(self.state().await?, UnitState::Stopped))
+    }
+
+    /// Returns true once the program has been healthy in this run, even if it is not registered or its hooks still run.
+    pub(super) async fn has_passed_check(&self) -> Result<bool> {
+        let [state] = systemd::properties(&self.to_string(), ["SubState"]).await?;
+        Ok(["start-post", "running"].contains(&state.as_str()))
     }
 
     /// Returns true between a failure and the restart.

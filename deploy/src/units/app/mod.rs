@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use kenger_types::{NamespaceName, ServiceVersion};
 
-use super::{DeployCommand, directories, installed, one_off, repair, resolve};
+use super::{DeployCommand, directories, installed, one_off, repair, resolve, resumption};
 use crate::driver::registry::Registry;
 use crate::machine::systemd;
 use crate::{Result, block_on};
@@ -74,6 +74,12 @@ pub enum AppCommand {
     /// Only repair the units of earlier releases, as each command does first. The package runs it.
     #[command(hide = true)]
     Repair,
+    /// Continue a deployment whose version has become healthy after the command has ended. Its unit runs this.
+    #[command(hide = true)]
+    Resume {
+        /// The namespace of the application
+        namespace: NamespaceName,
+    },
 }
 
 pub fn run(command: AppCommand) -> ExitCode {
@@ -97,6 +103,7 @@ pub fn run(command: AppCommand) -> ExitCode {
             }
             AppCommand::Remove(command) => remove::remove(&command).await,
             AppCommand::Repair => Ok(()),
+            AppCommand::Resume { namespace } => Box::pin(resumption::resume(&namespace)).await,
         }
     });
     program_code.unwrap_or(code)

@@ -20,6 +20,7 @@ use crate::machine::{inventory, systemd};
 use crate::process::signals::StopSignals;
 use crate::process::terminal::{confirm, say};
 use crate::units::attempt::Attempt;
+use crate::units::paused::Paused;
 use crate::units::recovery::Recovery;
 use crate::units::release::Release;
 use crate::units::{installed, lock, names};
@@ -59,6 +60,7 @@ pub(super) async fn remove(command: &RemoveCommand) -> Result<()> {
 
     let _deferred = StopSignals::listen()?;
     systemd::systemctl(&["stop", &format!("{}*.service", names::unit_prefix(namespace))]).await?;
+    Paused::end(namespace)?;
     for release in &releases {
         release.remove().await?;
     }

@@ -13,6 +13,7 @@ use crate::process::terminal::{say, warn};
 use crate::units::definition::Definition;
 use crate::units::history::History;
 use crate::units::lifecycle::LifecycleFlags;
+use crate::units::paused::Paused;
 use crate::units::release::Release;
 use crate::units::unit::{STATE_INTERVAL, UnitState};
 use crate::units::{
@@ -33,6 +34,9 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     let registry = Registry::new(namespace)?;
     let lock = lock(namespace)?;
     cleanup::withdraw_pending(&registry).await?;
+    if let Some(paused) = Paused::displacing(namespace)? {
+        return Err(paused.rejection());
+    }
     History::update(&registry, History::begin_change).await?;
     repair::pin_links(&registry, None).await?;
     let mut release = installed::current(&registry).await?;
@@ -170,6 +174,9 @@ pub(super) async fn stop(namespace: &NamespaceName) -> Result<()> {
     }
     // Stopping must work without the registry.
     let _ = tokio::time::timeout(installed::LOOKUP_TIMEOUT, abort_orphaned_rollout(namespace)).await;
-    say(&format!("{namespace} is stopped on this machine; to start it: kenger app start {namespace}"));
+    say(&match Paused::displacing(namespace) {
+        Ok(Some(_)) => format!("{namespace} is stopped on this machine, until a deployment or a rollback"),
+        _ => format!("{namespace} is stopped on this machine; to start it: kenger app start {namespace}"),
+    });
     Ok(())
 }

@@ -9,11 +9,12 @@ use crate::driver::registry::Registry;
 use crate::driver::version;
 use crate::process::terminal::{remark, warn};
 use crate::units::lifecycle::LifecycleFlags;
+use crate::units::paused::Paused;
 use crate::units::release::Release;
 use crate::units::settings::Settings;
 use crate::units::unit::Unit;
 use crate::units::variables::VariableFlags;
-use crate::units::{DeployCommand, RolloutFlags, cleanup, deploy, installed, turn};
+use crate::units::{DeployCommand, RolloutFlags, Start, cleanup, deploy, installed, turn};
 use crate::{CommandError, Result};
 
 /// Precedes the number in a generated version.
@@ -61,7 +62,7 @@ pub(super) async fn release(command: SetCommand) -> Result<()> {
         )));
     }
     let changes = current.files.changes();
-    let skips_before = changes.is_none() && !migrate;
+    let skips_before = changes.is_none() && !migrate && !current.is_pending;
     match current.lifecycle.before {
         None if migrate => {
             return Err(CommandError::Usage(format!("--migrate: {namespace} has no --before")));
@@ -80,7 +81,8 @@ pub(super) async fn release(command: SetCommand) -> Result<()> {
         keeps_code: true,
         ..Settings::default()
     };
-    if !rollout.now && stopped::is_stopped(&registry, &current).await? {
+    let is_paused = Paused::displacing(&namespace)?.is_some();
+    if !rollout.now && !is_paused && stopped::is_stopped(&registry, &current).await? {
         if version.is_some() || !rollout.replay.is_empty() {
             return Err(CommandError::Usage(format!(
                 "{namespace} is stopped, so no version is rolled out; omit --version and --replay, or add --now to start it"
@@ -94,19 +96,20 @@ pub(super) async fn release(command: SetCommand) -> Result<()> {
     }
     let version = match version {
         Some(version) => version,
+        None if is_paused => unused_version(&registry, &current.version).await?,
         None => next_version(&registry, &current.version, rollout.replace || rollout.now).await?,
     };
 
     let command = DeployCommand {
         namespace,
-        version: Some(version),
+        version: Some(version.clone()),
         settings,
         rollout,
         rollback: false,
         force: false,
         skips_before,
     };
-    deploy(&command, registry, lock).await
+    deploy(Start::Version(&command, &version), registry, lock).await
 }
 
 /// Returns the same name on each machine of a loop.
@@ -136,8 +139,18 @@ async fn next_version(
         }
         return Ok(begun);
     }
+    unused_version(registry, current).await
+}
 
-    let known = rollouts.iter().map(|rollout| &rollout.to).chain(&local).map(split);
+async fn unused_version(registry: &Registry, current: &ServiceVersion) -> Result<ServiceVersion> {
+    let (base, _) = split(current);
+    let rollouts = registry.rollouts().await?;
+    let local = Release::all(&registry.namespace)?;
+    let known = rollouts
+        .iter()
+        .map(|rollout| &rollout.to)
+        .chain(local.iter().map(|release| &release.version))
+        .map(split);
     let last = known.filter(|(other, _)| *other == base).map(|(_, number)| u64::from(number)).max();
     let name = format!("{base}{INFIX}{}", last.unwrap_or_default() + 1);
     version(&name)

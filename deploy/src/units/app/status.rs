@@ -13,6 +13,7 @@ use crate::process::env::unix_seconds;
 use crate::process::terminal::{say, warn};
 use crate::units::history::{History, Plan};
 use crate::units::installed::{self, LOOKUP_TIMEOUT};
+use crate::units::paused::Paused;
 use crate::units::release::{Outcome, Release};
 use crate::units::unit::{Unit, UnitState};
 use crate::units::{names, rollback};
@@ -97,6 +98,14 @@ async fn cluster_facts(registry: &Registry) -> Result<[(&'static str, String); 4
 }
 
 async fn health(registry: &Registry, release: &Release) -> Result<String> {
+    let health = unit_health(registry, release).await?;
+    Ok(match Paused::of(&release.unit())?.and_then(|paused| paused.displaced) {
+        Some(old) => format!("{health}; {old} stays stopped until a rollback"),
+        None => health,
+    })
+}
+
+async fn unit_health(registry: &Registry, release: &Release) -> Result<String> {
     let unit = release.unit();
     if release.is_pending {
         let state = if unit.before().is_running().await? { "running --before" } else { "not started" };
