@@ -62,8 +62,9 @@ def test_an_application_with_a_migration_and_a_worker(lab, machine):
     machine.reboot()
     serves(machine, "v2")
     runs(machine, "v2", "v2:worker-jobs")
-    assert "this drops --before, --worker jobs, SECRET of v2" in deploy(machine, "v5", f"--now {COMMAND}")
-    runs(machine, "v5")
+    deploy(machine, "v5", f"--now {COMMAND}")
+    runs(machine, "v5", "v5:worker-jobs")
+    assert machine.sh(f"tail -n 1 {STATE}/migrations") == "v5 good\n"
     removal(machine)
 
 
@@ -144,7 +145,7 @@ def test_an_application_that_locks_its_data(lab, machine):
     serves(machine, "v1")
     with lab.load(machine):
         assert "add --stop-first" in deploy(machine, "v2", mode="locks", code=76)
-        deploy(machine, "v2", f"--stop-first --before 'flock -n {STATE}/lock true'", "locks")
+        deploy(machine, "v2", f"--stop-first --on-failure rollback --before 'flock -n {STATE}/lock true'", "locks")
         assert machine.runs_only("v2")
 
         assert "starting v2 again" in deploy(machine, "v3", COMMAND, "crashes", code=76)
@@ -162,7 +163,7 @@ def test_an_application_that_locks_its_data(lab, machine):
         machine.sh("mkfifo /tmp/terminal")
         hang_up = ">/tmp/terminal 2>&1 & grep -m 1 ^running /tmp/terminal; kill -HUP $!"
         before = f"--before 'until [ -e {STATE}/hung-up ]; do sleep 0.2; done; sleep 2'"
-        deploy(machine, "v4", f"{before} {hang_up}; touch {STATE}/hung-up; wait $!", "locks")
+        deploy(machine, "v4", f"--on-failure rollback {before} {hang_up}; touch {STATE}/hung-up; wait $!", "locks")
         assert machine.runs_only("v4")
 
     assert "starting v4 again" in deploy(machine, "v5", mode="short-lived", code=76)
@@ -175,8 +176,8 @@ def test_an_application_that_locks_its_data(lab, machine):
     machine.boot()
     serves(machine, "v4")
     assert "withdrawing v6" in machine.sh("kenger deploy shop --rollback")
-    assert (status(machine, "version"), status(machine, "rollback to")) == ("v4", "v1")
-    assert "no longer exists" in machine.sh("rm -r /srv/shop/v1; kenger deploy shop --rollback", code=73)
+    assert "v4 stays" in machine.sh("kenger deploy shop --rollback")
+    assert "no longer exists" in machine.sh("rm -r /srv/shop/v1; kenger app rollback shop --version v1", code=73)
     assert "directory is missing" in status(machine, "v1")
 
     machine.sh("kenger app remove shop --yes")
@@ -192,7 +193,8 @@ def test_stopping_and_removing(lab, machine):
     assert status(machine, "health-path") == "/up"
     listed = machine.sh("kengerctl backup saved; kenger restore saved --dry-run")
     assert re.findall(r"kenger deploy (\S+) --", listed)[-1] == "shop"
-    assert "this drops --health-path, --user of v1" in deploy(machine, "v2", f"--now {COMMAND}")
+    deploy(machine, "v2", f"--now --user kenger-app-shop {COMMAND}")
+    assert (status(machine, "health-path"), status(machine, "user")) == ("/up", "kenger-app-shop")
 
     deploy(machine, "v3", ">/dev/null 2>&1 & echo $! > /tmp/pid")
     eventually("the rollout has begun", lambda: "v2 to v3" in status(machine, "last rollout"))
@@ -238,15 +240,16 @@ def test_faults(machine):
 def failures_change_nothing(machine):
     before = machine.json("namespace list")[0]["split"]
     machine.sh("kenger app stop shop")
-    deploy(machine, "v2", "--now -- false", code=76)
+    deploy(machine, "v2", "--now --on-failure rollback -- false", code=76)
     assert machine.json("namespace list")[0]["split"] == before
     machine.sh(f"kenger app start shop; {QUICK_ROLLOUTS}")
     with machine.lab.load(machine):
         assert "was rolled back" in deploy(machine, "broken", "-e SUFFIX=broken", code=76)
 
     machine.sh("kengerctl rollout start shop --to other --manual")
-    assert "--health-timeout" in deploy(machine, "v2", "--replace --start-timeout 20s", "slow", code=76)
-    assert "--before" in deploy(machine, "v2", "--now --start-timeout 2s -- sleep 60", code=76)
+    goes_back = "--on-failure rollback --start-timeout"
+    assert "--health-timeout" in deploy(machine, "v2", f"--replace {goes_back} 20s", "slow", code=76)
+    assert "--before" in deploy(machine, "v2", f"--now {goes_back} 2s -- sleep 60", code=76)
     assert status(machine, "last rollout") == "v1 to other, waiting"
     assert machine.runs_only("v1")
 

@@ -40,7 +40,8 @@ def failed_starts(lab, machine):
 
     assert "exited before it passed its health check" in machine.deploy("v2", "crashes", code=76)
     wrong_port = "cd /srv/shop/v1; kenger deploy shop --version v2 --start-timeout 15s -- gunicorn -b :8000 app:app"
-    assert "the program listens on 0.0.0.0:8000, but must listen on 0.0.0.0:$PORT" in machine.sh(wrong_port, code=76)
+    assert "the program listens on 0.0.0.0:8000, but must listen on 0.0.0.0:$PORT" in machine.sh(wrong_port, code=75)
+    machine.sh("kenger deploy shop --rollback")
     assert machine.runs_only("v1")
 
     # It passes every check between its crashes. Its path leads through a directory that it does not see.

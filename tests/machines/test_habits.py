@@ -77,21 +77,24 @@ def test_a_link_that_is_switched_after_the_first_deployment(machine):
 
 
 def test_an_edited_env_file(machine):
-    machine.write("/srv/shop/.env", "KEY=revoked\nDEBUG=1\n")
+    machine.write("/srv/shop/.env", "KEY=revoked\nDEBUG=1\nLEVEL=file\n")
     assert warnings(deploy(machine, "v1", f"--env-file ../.env {COMMAND}")) == []
-    assert warnings(deploy(machine, "v2", "--now")) == []
+    machine.sh("kenger app set shop DATABASE_URL=db LEVEL=own KEY=temporary --now")
+    assert warnings(deploy(machine, "v2", f"--now {COMMAND}")) == []
+    names = "DATABASE_URL LEVEL KEY DEBUG"
+    assert values(machine, names) == ["db", "own", "temporary", "1"]
 
-    machine.write("/srv/shop/.env", "KEY=rotated\nDEBUG=1\n")
-    for output in (deploy(machine, "v3", "--now"), machine.sh("kenger app restart shop")):
-        assert re.search("warning: .* for KEY, .*`--env-file /srv/shop/.env`", output)
-        assert not re.search("revoked|rotated", output)
-    assert values(machine, "KEY") == ["revoked"]
+    machine.write("/srv/shop/.env", "KEY=rotated\nLEVEL=file\n")
+    for command in ("kenger app restart shop", "kenger app set shop A=1 --now"):
+        [warning] = warnings(machine.sh(command))
+        assert warning.endswith("The next deployment drops DEBUG and changes KEY")
+    machine.sh(ROLLBACK)
+    assert values(machine, names) == ["db", "own", "temporary", "1"]
 
-    machine.write("/srv/shop/.env", "KEY=rotated\n")
-    [warning] = warnings(deploy(machine, "v4", "--now --env-file /srv/shop/.env"))
-    assert "`--unset DEBUG`" in warning
-    assert values(machine, "KEY DEBUG") == ["rotated", "1"]
-    assert warnings(machine.sh("kenger app set shop --unset DEBUG --now")) == []
+    output = deploy(machine, "v3", "--now")
+    assert values(machine, names) == ["db", "own", "rotated"]
+    assert "--env-file drops DEBUG and changes KEY" in output
+    assert not re.search("warning|temporary|rotated", output)
 
     machine.sh("rm /srv/shop/.env")
     assert warnings(machine.sh(manual("deploy", "Keep a rotated secret"))) == []
@@ -107,8 +110,9 @@ def test_a_copied_virtual_environment(machine):
     assert warnings(deploy(machine, "v1", flags)) == []
 
     machine.sh("cp -a /srv/shop/v1 /srv/shop/v2")
-    output = deploy(machine, "v2", "--now")
+    output = deploy(machine, "v2", "--now", code=64)
     assert re.findall(r"(\w+) runs /srv/shop/v1/.*create it again", output) == ["jobs", "migrate", "server"]
+    runs(machine, "v1", "v1:worker-jobs")
 
 
 def test_two_rollbacks(machine):
@@ -116,10 +120,18 @@ def test_two_rollbacks(machine):
         deploy(machine, version, f"--now {COMMAND}")
     assert warnings(machine.sh(ROLLBACK)) == []
 
-    first_line = machine.sh(f"{ROLLBACK} 2>&1").splitlines()[0]
-    assert first_line.startswith("warning: this undoes the last rollback")
-    serves(machine, "v3")
-    assert warnings(machine.sh(first_line.split("further back: ")[1])) == []
+    assert "v2 stays" in machine.sh(ROLLBACK)
+    assert machine.runs_only("v2")
+
+    machine.sh("kengerctl policy set shop --step-time 10m")
+    deploy(machine, "v4", "--now")
+    canary = machine.start(f"kenger deploy shop --version v5 --dir {upload(machine, 'v5')}").wait_for("step 1")
+    for operator in [machine.start(ROLLBACK), machine.start(ROLLBACK)]:
+        operator.result()
+    canary.result(code=76)
+    runs(machine, "v4")
+
+    assert warnings(machine.sh(f"{ROLLBACK} --version v1")) == []
     serves(machine, "v1")
 
 
@@ -184,7 +196,7 @@ def test_each_failure_gets_only_its_own_remedy(machine):
         "venv": deploy(machine, "v2", "-- .venv/bin/gunicorn", code=64),
         "path": deploy(machine, "v2", "-- uvicorn", code=64),
         "lock": deploy(machine, "v2", mode="locks", code=76),
-        "silent lock": deploy(machine, "v2", f"--start-timeout 3s -- flock {STATE}/lock true", code=76),
+        "silent lock": deploy(machine, "silent", f"--start-timeout 3s -- flock {STATE}/lock true", code=75),
         "sqlite": deploy(machine, "v2", f"-- {connect}", code=76),
         "mode": deploy(machine, "private", code=76),
         "mode of --before": deploy(machine, "private", "--before true", code=76),

@@ -64,6 +64,18 @@ def test_a_link_to_a_runtime_that_ends_with_the_login(machine: Machine) -> None:
     assert warnings(deploy(machine, "v3", "--now")) == []
 
 
+def test_a_program_beside_the_directory_that_cannot_be_executed(machine: Machine) -> None:
+    for version in ("v1", "v2"):
+        machine.write(f"/srv/shop/{version}/bin/launch", LAUNCHER.format(version))
+        upload(machine, f"{version}/web")
+    command = "kenger deploy shop --now --version {0} --dir /srv/shop/{0}/web"
+    machine.sh(f"chmod +x /srv/shop/v1/bin/launch; {command.format('v1')} -- ../bin/launch")
+
+    machine.sh(re.findall("`(chmod .*)`", machine.sh(command.format("v2"), code=64))[0] + " /srv/shop/v2/bin/launch")
+    machine.sh(command.format("v2"))
+    serves(machine, "v2/web-v2")
+
+
 def test_an_environment_that_is_a_link(machine: Machine) -> None:
     for version, root, mode in [("v1", "a", "good"), ("v2", "b", "good"), ("v3", "c", "crashes")]:
         install_launcher(machine, f"/srv/envs/{root}", f"{upload(machine, version, mode)}/.venv")
@@ -94,8 +106,7 @@ def test_a_directory_that_the_releases_share(machine: Machine) -> None:
 def test_a_deployment_from_above_the_link(machine: Machine) -> None:
     switch_link(machine, "v1")
     command = f"cd /srv/shop; kenger deploy shop --now {{}} -- env --chdir {CURRENT} python3 app.py"
-    [warning] = warnings(machine.sh(command.format("--version first")))
-    flag = re.findall("`(--dir .*)`", warning)[0]
+    flag = re.findall("`(--dir .*)`", machine.sh(command.format("--version v1"), code=64))[0]
     assert warnings(machine.sh(command.format(f"--version v1 {flag}"))) == []
 
     deploy_link(machine, "rejected", mode="crashes", code=76)
@@ -155,14 +166,13 @@ def test_an_editable_project_in_a_copied_environment(machine: Machine) -> None:
     commands = {"v2": "", "v3": "-- .venv/bin/python app.py", "v4": "-- .venv/bin/serve"}
     for version, command in commands.items():
         machine.sh(f"cp -a /srv/shop/v1 /srv/shop/{version}")
-        [warning] = warnings(deploy(machine, version, f"--now {command}"))
-        assert re.search(f" /srv/shop/v1.*Delete /srv/shop/{version}/.venv and create it again", warning)
-        assert "python -m" not in warning
+        error = deploy(machine, version, f"--now {command}", code=64)
+        assert re.search(f" /srv/shop/v1.*Delete /srv/shop/{version}/.venv and create it again", error)
+        assert "python -m" not in error
 
     # With corrected scripts, only the .pth file is left.
     machine.sh("cp -a /srv/shop/v1 /srv/shop/v5; sed -i s,/v1/,/v5/, /srv/shop/v5/.venv/bin/serve")
-    [warning] = warnings(deploy(machine, "v5", "--now"))
-    assert "shop.pth names /srv/shop/v1" in warning
+    assert "shop.pth names /srv/shop/v1" in deploy(machine, "v5", "--now -- .venv/bin/serve", code=64)
 
     machine.sh("cp -a /srv/shop/v1 /srv/shop/v6; cd /srv/shop/v6; rm -r .venv; uv sync --offline")
     assert warnings(deploy(machine, "v6", "--now")) == []

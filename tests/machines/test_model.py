@@ -18,7 +18,6 @@ class Model:
         # The name, code and variable of each version that a rollback may choose. The last one serves.
         self.good = [("v0", "v0", "")]
         self.is_restored = False
-        self.undo = None
         self.has_just_failed = False
 
     def push(self, *version):
@@ -39,11 +38,8 @@ class Model:
     def rollback(self, _):
         has_target = self.is_restored or len(self.good) > 1
         self.machine.sh("kenger deploy shop --rollback", code=0 if has_target else 66)
-        if self.undo:
-            self.push(*self.undo)
-            self.undo = None
-        elif has_target and not self.is_restored and not self.has_just_failed:
-            self.undo = self.good.pop()
+        if has_target and not self.is_restored and not self.has_just_failed:
+            self.good.pop()
             self.is_restored = True
 
     def fail(self, name, flags, mode="good"):
@@ -66,6 +62,7 @@ class Model:
         self.machine.start(f"kenger deploy shop --version {name} --dir {upload(self.machine, name)}").wait_for("step 1")
         self.machine.sh("kill -KILL $(pgrep -f '^kenger deploy'); kengerctl rollout abort shop")
         self.machine.sh("kenger deploy shop --rollback")
+        self.is_restored = True
 
     def state(self):
         files = "/etc/kenger/apps/* /etc/systemd/system/kenger-app-*.service /var/lib/kenger-ports/*"
@@ -94,7 +91,6 @@ def test_a_random_sequence(machine):
     for number, step in enumerate(steps, 1):
         print(f"seed {SEED}, step {number}: {step.__name__}")
         if step != model.rollback:
-            model.undo = None
             model.has_just_failed = False
         step(f"v{number}")
         model.check()

@@ -160,7 +160,7 @@ def change_and_break_wagtail(site):
     assert "release v2" in site.get()
 
     # Its health check passes.
-    site.sh("cd /srv/shop; cp -a v2 v3; sed -i 1s/v2/v3/ v3/.venv/bin/gunicorn")
+    site.sh("cd /srv/shop; cp -a v2 v3; sed -i 1s/v2/v3/ v3/.venv/bin/gunicorn v3/.venv/bin/wagtail")
     append(site, "/srv/shop/v3/search/views.py", "def search(request): raise KeyError('the index is missing')")
     assert "the index is missing" in site.sh("cd /srv/shop/v3; kenger deploy shop --version v3", code=76)
 
@@ -215,9 +215,10 @@ def test_gitea(lab):
         assert "add --stop-first" in site.sh(f"{upgrade} --stop-first=false", code=76)
         site.sh(upgrade)
         push("changed", "v2")
-        assert "starting v2 again" in site.sh(upgrade.replace("v2", "v3"), code=76)
+        assert "v2 stays stopped" in site.sh(upgrade.replace("v2", "v3"), code=75)
+        site.sh(manual("examples", "Upgrade Gitea", 1).splitlines()[-1])
         push("broken", "v2")
-        assert "add --version v1" in site.sh("kenger deploy git --rollback")
+        assert "v2 stays" in site.sh("kenger deploy git --rollback")
         site.sh("kenger deploy git --rollback --version v1")
         site.restart()
         push("restarted", "v1")

@@ -49,7 +49,7 @@ def test_the_next_deployment_clears_what_a_stop_first_release_has_left(shop, shu
         ("v3", "v4", "-- env sleep 999", "v5", "--wait"),
         ("v5", "v6", "--before 'sleep 999'", "v6", ""),
     ]:
-        begin(shop, cut_off, f"--stop-first {flags}")
+        begin(shop, cut_off, f"--stop-first --on-failure rollback {flags}")
         wait_for_sleep(shop)
         assert policy(shop) != before
         shut_down(shop)
@@ -61,14 +61,32 @@ def test_the_next_deployment_clears_what_a_stop_first_release_has_left(shop, shu
         assert policy(shop) == before
 
 
+@SHUTDOWNS
+def test_a_reboot_during_a_stop_first_release_starts_no_old_version(shop, shut_down):
+    shop.sh("kengerctl policy set shop --hold-timeout 7s")
+    before = policy(shop)
+    for version, flags in [("v2", "--before 'sleep 999'"), ("v3", "-- env sleep 999")]:
+        begin(shop, version, f"--stop-first {flags}")
+        wait_for_sleep(shop)
+        shut_down(shop)
+        shop.boot()
+        assert shop.versions() == (set(), set())
+
+        shop.sh("kenger app start shop", code=73)
+        shop.sh("kenger deploy shop --rollback")
+        assert shop.runs_only("v1")
+        serves(shop, "v1")
+        assert policy(shop) == before
+
+
 def test_only_a_successful_stop_first_release_keeps_its_hold_timeout(shop):
     shop.sh("kengerctl policy set shop --hold-timeout 7s")
     before = policy(shop)
     with shop.lab.load(shop):
-        deploy(shop, "v2", "--stop-first", "crashes", code=76)
+        deploy(shop, "v2", "--stop-first --on-failure rollback", "crashes", code=76)
         assert policy(shop) == before
 
-        deploy(shop, "v3", "--stop-first")
+        deploy(shop, "v3", "--stop-first --on-failure rollback")
         raised = policy(shop)
         deploy(shop, "v4", "--before false", code=76)
         assert policy(shop) == raised != before

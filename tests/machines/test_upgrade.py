@@ -7,10 +7,11 @@ from typing import NamedTuple
 
 import pytest
 from lab import HERE, HOST, Lab, eventually, run
-from test_app import COMMAND, SECRET, deploy, programs, runs, serves, status, upload
+from test_app import COMMAND, SECRET, STATE, deploy, programs, runs, serves, status, upload
 from test_getting_started import QUICK_ROLLOUTS
 from test_habits import CURRENT, ROLLBACK, THROUGH_THE_LINK, deploy_link, runs_the_files_of, switch_link, values
 from test_links import WITH_RUNTIME, install_launcher
+from test_workers import SCHEDULER, ticks
 
 CONTROL = "Package: kenger\nVersion: {0}.0-1\nArchitecture: all\nMaintainer: none\nDescription: release {0}\n"
 
@@ -143,6 +144,30 @@ def test_applications_of_the_latest_release(lab, monkeypatch):
     listed = machine.sh("kengerctl backup saved; kenger restore saved --dry-run")
     assert "kenger deploy shop --version=v1" in listed
     assert "kenger deploy untouched --version=v1" in listed
+
+
+def test_records_and_workers_of_the_latest_release(lab, monkeypatch):
+    machine = old_machine(lab, monkeypatch, LATEST_RELEASE)
+    machine.write("/srv/shop/.env", "KEY=old\nDEBUG=1")
+    deploy(machine, "v1", f"--env-file /srv/shop/.env {SCHEDULER} {COMMAND}")
+    machine.write("/srv/shop/.env", "KEY=new")
+    deploy(machine, "broken", "--now")
+    machine.sh(ROLLBACK)
+    runs(machine, "v1", "v1:worker-beat")
+
+    # It has run through a link that is now rejected, from a directory above it.
+    switch_link(machine, "v1")
+    linked = f"cd /srv/shop; kenger deploy linked --now --version {{}} -- env --chdir {CURRENT} python3 app.py"
+    machine.sh(f"{linked.format('v1')}; {linked.format('v2')}")
+
+    machine.install()
+    assert "v1 stays" in machine.sh(ROLLBACK)
+    machine.sh(f"truncate --size 0 {STATE}/ticks")
+    deploy(machine, "v2", "--now")
+    assert (ticks(machine), values(machine, "KEY DEBUG")) == (["v1", "v2"], ["new"])
+
+    machine.sh(linked.format("v3"), code=64)
+    machine.sh("kenger app rollback linked --force; kenger app restart linked; kenger app set linked A=1 --now")
 
 
 def upgrade(machine):

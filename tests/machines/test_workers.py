@@ -15,6 +15,7 @@ from test_app import COMMAND, STATE, deploy, programs, runs, serves, status, upl
 # Longer than any delay between the exit of a wrapper and the next signal.
 JOB_SECONDS = 5
 CRASHING_WORKER = """--worker 'jobs=until [ -e crash ]; do sleep 0.2; done; echo "the queue is gone"; exit 1'"""
+SCHEDULER = f"""--worker 'beat=while sleep 0.1; do echo ${{PWD##*/}} >> {STATE}/ticks; done'"""
 RECEIVER = """
 import http.server, socketserver
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -74,7 +75,9 @@ def test_celery_behind_npm_loses_no_job(lab):
 
     with lab.load(machine):
         with running_job(machine, "release", "v1"):
-            machine.sh("kenger deploy shop --version v2 --dir /srv/shop/v2 --now")
+            release = machine.start("kenger deploy shop --version v2 --dir /srv/shop/v2 --now")
+            release.wait_for("worker jobs finishes its job")
+        release.result()
 
         machine.sh(f"curl -skN https://{HOST}/download > /var/tmp/download 2>&1 &")
         eventually("the stream is open", lambda: machine.sh("cat /var/tmp/download"))
@@ -116,6 +119,33 @@ def test_crashes(machine):
     deploy(machine, "v2", "--now")
     assert "the rollback continues" in machine.sh("kenger app rollback shop")
     serves(machine, "v1")
+
+
+def test_two_versions_of_a_scheduler_never_run_together(machine):
+    def acts(version):
+        eventually(f"the scheduler of {version} runs", lambda: ticks(machine)[-1:] == [version])
+
+    deploy(machine, "v1", f"{SCHEDULER} {COMMAND}")
+    machine.sh("kengerctl policy set shop --step-time 10m")
+    deploy(machine, "unhealthy", mode="crashes", code=76)
+
+    command = machine.start(f"kenger deploy shop --version v2 --dir {upload(machine, 'v2')}").wait_for("step 1")
+    acts("v2")
+    machine.sh("kill -HUP $(pgrep -f '^kenger deploy')")
+    command.result(code=75)
+    eventually("the status shows it", lambda: "worker beat: standing by" in status(machine, "v1"))
+    machine.sh("systemctl kill --kill-who=main kenger-app-shop@v2:worker-beat; sleep 6; kengerctl rollout abort shop")
+    acts("v1")
+
+    deploy(machine, "v3", "--now")
+    machine.sh("kenger deploy shop --rollback")
+    acts("v1")
+    assert ticks(machine) == ["v1", "v2", "v1", "v3", "v1"]
+
+
+def ticks(machine):
+    """Returns the versions of `SCHEDULER` in the order in which they have acted."""
+    return machine.sh(f"uniq {STATE}/ticks").split()
 
 
 def test_a_worker_that_exits_with_0(machine):

@@ -1,0 +1,174 @@
+"""No old version starts on data that a job or a newer version may have changed, and no migration is killed."""
+
+import pytest
+from lab import Machine, eventually
+from test_app import COMMAND, STATE, deploy, runs, serves, status, upload
+from test_getting_started import QUICK_ROLLOUTS
+from test_habits import ROLLBACK
+
+# It migrates until the test lets it finish, and notes each start.
+SLOW = (
+    f"--start-timeout 2s -- sh -c 'echo $$ >> {STATE}/starts; "
+    f"until [ -e {STATE}/migrated ]; do sleep 0.2; done; exec python3 app.py'"
+)
+# Fails without the variable, after it has changed the data.
+NEEDS_KEY = f"-- sh -c 'touch {STATE}/renamed; test -n \"$KEY\" && exec python3 app.py'"
+
+
+def starts_of(machine: Machine, version: str) -> int:
+    return machine.sh(f"kenger app logs shop --version {version} --since 1h").count(f"serving {version}")
+
+
+def is_down(machine: Machine, output: str) -> None:
+    assert "The site is down" in output
+    assert f"go back: {ROLLBACK}" in output
+    assert machine.versions() == (set(), set())
+
+
+@pytest.fixture
+def shop(machine: Machine) -> Machine:
+    deploy(machine, "v1", f"--stop-first {COMMAND}")
+    serves(machine, "v1")
+    return machine
+
+
+def test_the_old_version_stays_stopped_until_a_rollback(shop: Machine) -> None:
+    deploy(shop, "v2")
+    is_down(shop, deploy(shop, "v3", NEEDS_KEY, code=75))
+    shop.reboot()
+    for command in ("start", "restart"):
+        assert ROLLBACK in shop.sh(f"kenger app {command} shop", code=73)
+    assert "until a deployment or a rollback" in shop.sh("kenger app stop shop")
+    assert (status(shop, "version"), status(shop, "rollback to")) == ("v3", "v2")
+
+    # Neither a repetition nor a later declaration covers the data of v3.
+    is_down(shop, deploy(shop, "v3", code=75))
+    is_down(shop, deploy(shop, "v4", "--wait --on-failure rollback", code=75))
+    assert starts_of(shop, "v2") == 1
+
+    upload(shop, "v2", "crashes")
+    shop.sh(f"{ROLLBACK} --force", code=76)
+    shop.sh("kenger app start shop", code=73)
+    upload(shop, "v2")
+
+    shop.sh(ROLLBACK)
+    assert "v2 stays" in shop.sh(ROLLBACK)
+    assert shop.runs_only("v2")
+    assert shop.lab.get(shop) == "v2"
+    assert "v4" not in shop.sh("kenger app status shop; ls /var/lib/kenger-deploy /etc/systemd/system").replace(
+        status(shop, "last rollout"), ""
+    )
+    shop.sh("kenger app restart shop")
+
+
+def test_a_variable_fixes_the_new_version_after_its_job_has_failed(shop: Machine) -> None:
+    before = f"--before 'echo half >> {STATE}/log; test -n \"$KEY\" && echo done >> {STATE}/log'"
+    is_down(shop, deploy(shop, "v2", before, code=75))
+    assert shop.sh("kenger app run shop pwd") == "/srv/shop/v2\n"
+
+    assert "shop v2-env1 serves" in shop.sh("kenger app set shop KEY=1")
+    assert shop.sh(f"cat {STATE}/log").split() == ["half", "half", "done"]
+    assert (shop.lab.get(shop), starts_of(shop, "v1")) == ("v2", 1)
+    assert status(shop, "rollback to") == "v1"
+
+
+@pytest.mark.parametrize("reboots", [False, True])
+def test_a_slow_version_keeps_running_and_then_serves(shop: Machine, reboots: bool) -> None:
+    output = deploy(shop, "v2", SLOW, code=75)
+    assert "The site is down\nv2 keeps running" in output
+    assert shop.sh("systemctl show --value -p TimeoutStartUSec kenger-app-shop@v2") == "infinity\n"
+    if reboots:
+        shop.cut_power()
+        shop.boot(waits_for_units=False)
+        eventually("v2 starts again", lambda: len(shop.sh(f"cat {STATE}/starts").split()) == 2)
+    else:
+        assert "runs already" in deploy(shop, "v2", SLOW, code=75)
+
+    shop.sh(f"touch {STATE}/migrated")
+    serves(shop, "v2")
+    eventually("the deployment is complete", lambda: status(shop, "last rollout") == "v1 to v2, done")
+    eventually("the pause has ended", lambda: "stays stopped" not in status(shop, "v2"))
+    assert shop.runs_only("v2")
+    assert (len(shop.sh(f"cat {STATE}/starts").split()), starts_of(shop, "v1")) == (1 + reboots, 1)
+    assert shop.sh("systemctl show --value -p TimeoutStartUSec kenger-app-shop@v2") == "5min\n"
+    shop.sh(ROLLBACK)
+    serves(shop, "v1")
+
+
+def test_a_version_that_is_still_starting_can_be_replaced(shop: Machine) -> None:
+    deploy(shop, "v2", SLOW, code=75)
+    shop.sh(ROLLBACK)
+    assert shop.runs_only("v1")
+
+    deploy(shop, "v3", SLOW, code=75)
+    deploy(shop, "v4", f"--start-timeout 1m {COMMAND}")
+    assert shop.runs_only("v4")
+    assert (shop.lab.get(shop), status(shop, "rollback to")) == ("v4", "v1")
+
+
+def test_a_slow_version_beside_the_old_one(machine: Machine) -> None:
+    assert "none to go back to" in deploy(machine, "v1", SLOW, code=75)
+    assert "to deploy it anew" in deploy(machine, "v1", f"--start-timeout 1m {COMMAND}")
+    machine.sh(QUICK_ROLLOUTS)
+    serves(machine, "v1")
+
+    with machine.lab.load(machine):
+        assert "The site is up, with v1\nv2 keeps running" in deploy(machine, "v2", f"--now {SLOW}", code=75)
+        machine.sh(f"touch {STATE}/migrated")
+        runs(machine, "v2")
+        eventually("the resumption has ended", lambda: not machine.sh("pgrep -f 'app [r]esume'", code=None))
+
+        machine.sh(f"rm {STATE}/migrated")
+        deploy(machine, "v3", code=75)
+        deploy(machine, "v4", "--wait", code=75)
+        runs(machine, "v2", "v4")
+        machine.sh(f"touch {STATE}/migrated")
+        runs(machine, "v4")
+    assert status(machine, "last rollout") == "v2 to v4, done"
+
+
+def test_a_version_whose_worker_crashes_serves(shop: Machine) -> None:
+    output = deploy(shop, "v2", "--worker 'jobs=python3 app.py worker'", "bad-worker", code=75)
+    assert "The site is up, with v2\nv1 stays stopped" in output
+    serves(shop, "v2")
+    shop.sh(ROLLBACK)
+    assert shop.runs_only("v1")
+    assert shop.lab.get(shop) == "v1"
+
+
+def test_a_stopped_application_and_a_killed_command(machine: Machine) -> None:
+    deploy(machine, "v1", COMMAND)
+    machine.sh("kenger app stop shop")
+    is_down(machine, deploy(machine, "v2", "--before false", code=75))
+    machine.sh("kenger app start shop", code=73)
+    machine.sh(ROLLBACK)
+    serves(machine, "v1")
+
+    slow = SLOW.replace("2s", "1m")
+    machine.start(f"kenger deploy shop --version v3 --dir {upload(machine, 'v3')} --stop-first {slow}")
+    eventually("v3 migrates", lambda: "starts" in machine.sh(f"ls {STATE}"))
+    machine.sh(f"kill -KILL $(pgrep -f '^kenger deploy'); touch {STATE}/migrated")
+    eventually("the deployment is complete", lambda: status(machine, "last rollout") == "v1 to v3, done")
+    assert machine.runs_only("v3")
+
+
+def test_a_declaration_lets_every_failure_go_back(shop: Machine) -> None:
+    with shop.lab.load(shop):
+        assert "starts again if v2 fails" in deploy(shop, "v2", "--on-failure rollback")
+        for flags in (NEEDS_KEY, "--before false", SLOW):
+            assert "starting v2 again" in deploy(shop, "v3", flags, code=76)
+            assert shop.runs_only("v2")
+    assert status(shop, "on-failure") == "rollback"
+    is_down(shop, deploy(shop, "v3", f"--on-failure pause {NEEDS_KEY}", code=75))
+
+
+def test_a_failure_before_anything_new_has_run_goes_back(shop: Machine) -> None:
+    shop.sh("mkfifo /tmp/terminal")
+    # The open download delays the stop, so that the interruption precedes the job.
+    shop.sh("curl -skN https://shop.example.com/download > /var/tmp/download 2>&1 &")
+    eventually("the download has begun", lambda: shop.sh("cat /var/tmp/download"))
+    interrupt = f"{{ grep -m 1 ^stopping; kill -INT $!; sleep 1; touch {STATE}/finish; cat; }} </tmp/terminal; wait $!"
+    output = deploy(shop, "v2", f"--before 'touch {STATE}/ran' >/tmp/terminal 2>&1 & {interrupt}", code=76)
+    assert "starting v1 again" in output
+    assert "ran" not in shop.sh(f"ls {STATE}")
+    assert shop.runs_only("v1")
