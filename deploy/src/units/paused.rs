@@ -34,12 +34,14 @@ impl Paused {
         Path::new(DIRECTORY).join(format!("paused-{}.json", names::unit_prefix(namespace)))
     }
 
+    /// Ignores the record of a version that has been removed.
     pub(super) fn read(namespace: &NamespaceName) -> Result<Option<Self>> {
         let path = Self::file(namespace);
-        match fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            json => json.and_then(|json| Ok(serde_json::from_slice(&json)?)).map_err(failed(&path)),
-        }
+        let paused: Self = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            json => json.and_then(|json| Ok(serde_json::from_slice(&json)?)).map_err(failed(&path))?,
+        };
+        Ok(paused.unit().file().exists().then_some(paused))
     }
 
     /// Returns the record if it keeps the old version stopped. Its version then counts as the current one.

@@ -1,3 +1,5 @@
+//! Runs sequences of edits and commands, and compares the resulting variables.
+
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 
