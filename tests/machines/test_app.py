@@ -156,7 +156,8 @@ def test_an_application_that_locks_its_data(lab, machine):
         assert lab.get(machine) == "v2"
 
         machine.sh("kenger app restart shop")
-        machine.sh("kenger deploy shop --rollback")
+        assert "add --version v1" in machine.sh("kenger deploy shop --rollback")
+        machine.sh("kenger deploy shop --rollback --version v1")
         assert machine.runs_only("v1")
 
         # The SSH connection is lost while no version runs.

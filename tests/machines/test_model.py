@@ -19,9 +19,12 @@ class Model:
         self.good = [("v0", "v0", "")]
         self.is_restored = False
         self.has_just_failed = False
+        # All machines see this failure, so a restart on one does not end it.
+        self.has_aborted_a_rollout = False
 
     def push(self, *version):
         self.good.append(version)
+        self.has_aborted_a_rollout = False
         self.is_restored = False
 
     def release(self, name):
@@ -38,7 +41,7 @@ class Model:
     def rollback(self, _):
         has_target = self.is_restored or len(self.good) > 1
         self.machine.sh("kenger deploy shop --rollback", code=0 if has_target else 66)
-        if has_target and not self.is_restored and not self.has_just_failed:
+        if has_target and not (self.is_restored or self.has_just_failed or self.has_aborted_a_rollout):
             self.good.pop()
             self.is_restored = True
 
@@ -50,6 +53,7 @@ class Model:
 
     def crash(self, name):
         self.fail(name, "--now", "crashes")
+        self.has_aborted_a_rollout = True
 
     def bad_migration(self, name):
         self.fail(name, "--before false")
