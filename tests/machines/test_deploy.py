@@ -58,11 +58,11 @@ def failed_starts(lab, machine):
 
 def interruption(lab, machine):
     machine.upload("v2")
-    # The terminal goes away as soon as the first line is printed.
+    # The terminal goes away as soon as the version is installed.
     machine.sh(
         "cd /srv/shop/v2; mkfifo /tmp/terminal;"
         "kenger deploy shop --version v2 -- gunicorn app:app >/tmp/terminal 2>&1 &"
-        "head -n 1 /tmp/terminal; kill -HUP $!; wait $!",
+        "grep -m 1 ^starting /tmp/terminal; kill -HUP $!; wait $!",
         code=75,
     )
     # Only synthetic checks can complete it: nothing here sends a request.
