@@ -32,6 +32,12 @@ pub(super) fn check(situation: &Situation<'_>, scope: &Scope) -> Result<()> {
         lines.extend(choices(service, if let [only] = names[..] { only } else { "NAME" }, restart));
     }
     lines.extend(names.iter().flat_map(|name| obstacles(situation, name)));
+    // The resolved model does not show that.
+    lines.push(
+        "A service that copies another with `<<` inherits its line. Undo that there, with `profiles: []`, `depends_on: []` or its \
+         own `restart`. With `extends`, write `!override []`"
+            .to_owned(),
+    );
     Err(CommandError::Usage(lines.join("\n")))
 }
 
