@@ -56,6 +56,17 @@ def test_after_a_failed_job_only_a_rollback_starts_the_old_version(start):
     assert notes.inspect(".HostConfig.RestartPolicy.Name") == "always"
 
 
+def test_a_rollback_works_after_the_containers_of_a_pause_were_pruned(start):
+    notes = start(with_job(with_database()))
+    notes.edit("v2", "migration")
+    notes.release(code=75)
+    notes.compose("rm", "--force")
+    assert notes.ids("web", "worker") == set()
+
+    notes.release("--rollback")
+    assert (notes.kenger.request(notes.namespace), name_of(notes, "worker")) == ((200, "v1"), "v1")
+
+
 @pytest.mark.parametrize("policy", ["always", "on-failure:3"])
 def test_no_reboot_starts_the_old_version_under_a_migration(start, policy):
     def restart_policy():

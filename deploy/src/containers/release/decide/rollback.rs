@@ -31,6 +31,15 @@ pub(super) fn decide(situation: &Situation<'_>) -> Result<Decision> {
         return act(unfinished, Origin::UnfinishedRelease);
     }
 
+    if let Some(unfinished) =
+        snapshot.records.unfinished.as_ref().filter(|_| situation.existing.is_empty() && chosen.is_none())
+    {
+        return Err(CommandError::NotFound(format!(
+            "the project is down, so {} cannot be restored into it; {RELEASE_OLD_FILE}",
+            unfinished.version
+        )));
+    }
+
     let versions =
         BTreeSet::from_iter(situation.existing.iter().filter_map(|own| own.template.version.as_ref()));
     if let Some(kept) = find_unrecorded(situation, &versions) {

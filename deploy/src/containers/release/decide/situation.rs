@@ -29,8 +29,11 @@ impl<'a> Situation<'a> {
         let service = request.service.as_str();
         let project = &snapshot.project;
         let existing = snapshot.containers_of(service);
+        // `docker system prune` removes the containers of a pause. After `down`, the networks are gone too.
+        let is_pruned = existing.is_empty() && snapshot.containers.iter().any(Instance::is_active);
         let unfinished = snapshot.records.unfinished.as_ref().filter(|record| {
-            snapshot.records.has_outgoing
+            is_pruned
+                || snapshot.records.has_outgoing
                 || existing.iter().any(|container| {
                     // A build may have dropped the image, without which the version is unknown.
                     let Template { image, version, .. } = &container.template;
