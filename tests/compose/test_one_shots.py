@@ -35,7 +35,7 @@ def test_a_one_shot_runs_again_but_not_in_a_rollback(start, layout, mode):
 
     eventually(lambda: notes.inspect(".State.Status", "init"), "exited")
     output = notes.release("--rollback")
-    assert "stay on the newer version: init\n" in output
+    assert "stay on the newer version" not in output
     assert "Data may have changed" in output
     assert notes.kenger.request(notes.namespace) == (200, "v1")
     assert (notes.read("schema"), notes.ids("init")) == (["v1", "v2"], set())

@@ -75,7 +75,8 @@ pub(super) fn of_rollback(
     let newer = plan.parts.iter().filter(|(name, part)| {
         part.role == Role::LeftAlone
             && project.share_code(name, service)
-            && (target.one_shots.contains(name) || snapshot.containers_of(name).into_iter().any(is_newer))
+            && ((target.one_shots.contains(name) && snapshot.is_active(name))
+                || snapshot.containers_of(name).into_iter().any(is_newer))
     });
     let newer = Vec::from_iter(newer.map(|(name, _)| name.as_str())).join(", ");
 
