@@ -33,6 +33,12 @@ pub(super) async fn await_earlier_jobs(attempt: &mut Attempt<'_>, containers: &[
     Ok(())
 }
 
+pub(super) async fn remove_ended_jobs(attempt: &Attempt<'_>, containers: &[String]) -> Result<()> {
+    let mut jobs = attempt.service().refresh(&attempt.seen.named(containers)).await?;
+    jobs.retain(|job| !job.is_active());
+    attempt.service().apply("rm", &jobs).await
+}
+
 /// An error may have ended the wait for a job, and the old version must not start under its migration.
 pub(super) async fn await_running_jobs(attempt: &Attempt<'_>) -> Result<()> {
     let jobs = attempt.plan.steps.jobs.iter().filter_map(|step| match step {

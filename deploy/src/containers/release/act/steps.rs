@@ -167,10 +167,7 @@ async fn perform(attempt: &mut Attempt<'_>, step: &Step) -> Result<Option<Failur
         Step::Follow(names) => follow(attempt, names).await?,
         Step::RemoveOld => canary::remove_old(attempt).await?,
         Step::WatchCompanions(names) => return attempt.watch_companions(names).await?.finish(service).await,
-        Step::RemoveJobs(names) => {
-            let jobs = service.refresh(&attempt.seen.named(names)).await?;
-            service.apply("rm", &Vec::from_iter(jobs.into_iter().filter(|job| !job.is_active()))).await?;
-        }
+        Step::RemoveJobs(containers) => dependencies::remove_ended_jobs(attempt, containers).await?,
         Step::WatchVisitors => {
             if attempt.visitors.is_none() {
                 attempt.count_visitors().await;

@@ -58,16 +58,11 @@ pub(super) fn plan(situation: &Situation<'_>) -> Result<Plan> {
 
     let options = options(situation, &change, &generations);
     let has_lost = has_lost_unwatched(situation, &change, &generations);
-    let qualify = |refusal| notes::with_assumption(situation, refusal);
-    if !has_lost {
-        undeclared::check(situation, &scope)?;
-    }
-    refusals::check_change(situation, &change, &generations).map_err(qualify)?;
-    if !has_lost {
-        refusals::check_rollout(situation, &change, options).map_err(qualify)?;
-        refusals::check_one_shots(situation, &scope, &change).map_err(qualify)?;
-        refusals::check_namesakes(situation, &scope, &change).map_err(qualify)?;
-    }
+    let checked = match has_lost {
+        true => refusals::check_change(situation, &change, &generations),
+        false => check(situation, &scope, &change, &generations, options),
+    };
+    checked.map_err(|refusal| notes::with_assumption(situation, refusal))?;
 
     let way_back = situation.way_back(&change.version, &generations.old, resumed, &scope.companions)?;
     let has_canary = has_canary(situation, &change, options);
@@ -94,6 +89,20 @@ pub(super) fn plan(situation: &Situation<'_>) -> Result<Plan> {
     advise(&mut plan, situation, &hazards, &generations);
     plan.notes.extend(notes::of_release(situation, &plan, &generations, changed_sidecar.as_deref()));
     Ok(plan)
+}
+
+fn check(
+    situation: &Situation<'_>,
+    scope: &Scope,
+    change: &Change,
+    generations: &Generations<'_>,
+    options: Options,
+) -> Result<()> {
+    undeclared::check(situation, scope)?;
+    refusals::check_change(situation, change, generations)?;
+    refusals::check_rollout(situation, change, options)?;
+    refusals::check_one_shots(situation, scope, change)?;
+    refusals::check_namesakes(situation, scope, change)
 }
 
 fn matches_file(situation: &Situation<'_>, container: &Instance) -> bool {
