@@ -133,7 +133,10 @@ impl Shutdown {
         self.enter(process, State::Signalled);
 
         let commands: Vec<_> = children(tree, process).filter(|child| child.serves).collect();
-        if !process.has_trap() || commands.is_empty() {
+        // With job control, the shell's `wait` would return for a paused program.
+        let has_job_control =
+            commands.iter().any(|command| command.group().as_raw() == command.id.pid.as_raw());
+        if !process.has_trap() || commands.is_empty() || has_job_control {
             return send_stop(tree, process, signal, &[]);
         }
         let programs = commands.iter().flat_map(|command| wrappers::programs(tree, command));
@@ -196,7 +199,13 @@ impl Shutdown {
                     if !below().any(|state| matches!(state, State::Signalled | State::Forwarded)) =>
                 {
                     send(process, signal);
-                    let _ = kill(process.id.pid, Signal::SIGCONT);
+                    // `su` and `runuser` pause themselves with their child.
+                    for paused in ancestors(tree, process).filter(|above| above.is_paused()).chain([process])
+                    {
+                        if paused.id == process.id || !matches!(self.state(paused), State::Held(_)) {
+                            let _ = kill(paused.id.pid, Signal::SIGCONT);
+                        }
+                    }
                     self.enter(process, State::Bypassed);
                 }
                 State::Bypassed if below().all(|state| state == State::Untouched) => {

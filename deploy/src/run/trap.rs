@@ -13,8 +13,8 @@ use super::descendant::{Descendant, ProcessId, has_signal};
 
 /// Bounds each of the two waits: for SIGSTOP to take effect, and for the trap. A trap may need a response from the program.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// A trap may translate the signal, for example for nginx.
-const STOP_SIGNALS: [Signal; 3] = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT];
+/// A trap may translate the signal, for example for nginx, or begin with SIGTSTP, after which Sidekiq takes no more jobs.
+const STOP_SIGNALS: [Signal; 4] = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTSTP];
 
 pub(super) struct TrapProbe {
     programs: Vec<ProcessId>,
@@ -51,19 +51,27 @@ impl TrapProbe {
             return Step::SignalShell;
         }
 
-        let reached: Vec<_> =
-            programs.iter().filter(|program| has_stop_pending(program)).map(|program| program.id).collect();
+        let reached: Vec<_> = programs
+            .iter()
+            .filter(|program| has_pending(program, &STOP_SIGNALS))
+            .map(|program| program.id)
+            .collect();
         if is_early && reached.len() < programs.len() {
             return Step::Wait;
         }
         for program in programs {
+            // SIGCONT discards it.
+            let is_told_to_quiet = has_pending(program, &[Signal::SIGTSTP]);
             let _ = kill(program.id.pid, Signal::SIGCONT);
+            if is_told_to_quiet {
+                let _ = kill(program.id.pid, Signal::SIGTSTP);
+            }
         }
         Step::Done(reached)
     }
 }
 
-fn has_stop_pending(process: &Descendant) -> bool {
+fn has_pending(process: &Descendant, signals: &[Signal]) -> bool {
     let pending = process.read(Process::status).map_or(0, |status| status.shdpnd);
-    STOP_SIGNALS.into_iter().any(|signal| has_signal(pending, signal))
+    signals.iter().any(|signal| has_signal(pending, *signal))
 }

@@ -103,6 +103,35 @@ fn a_wrapper_can_translate_the_signal() {
 }
 
 #[test]
+fn a_parent_that_pauses_with_its_shell_is_continued() {
+    // As `su` and `runuser` do.
+    let parent = "import os, signal, subprocess, sys
+child = subprocess.Popen(sys.argv[1:]).pid
+while os.WIFSTOPPED(os.waitpid(child, os.WUNTRACED)[1]):
+    os.kill(os.getpid(), signal.SIGSTOP)
+    os.kill(child, signal.SIGCONT)";
+    let service = Service::new();
+    fs::write(service.directory.path().join("parent.py"), parent).unwrap();
+    let mut running = start(&service, "server", "exec python3 parent.py sh -c '$PROGRAM; touch next'");
+
+    running.signal(Signal::SIGTERM);
+    assert_eq!(running.line("program got"), ONE_SIGTERM);
+    assert!(running.exit_code().is_some());
+}
+
+#[test]
+fn the_trap_of_a_script_with_job_control_runs() {
+    let script = r#"exec bash -c 'set -m; trap "kill %1; touch trapped; wait" TERM; $PROGRAM & wait $!'"#;
+    let service = Service::new();
+    let mut running = start(&service, "server", script);
+
+    running.signal(Signal::SIGTERM);
+    assert_eq!(running.line("program got"), ONE_SIGTERM);
+    running.exit_code();
+    assert!(service.directory.path().join("trapped").exists());
+}
+
+#[test]
 fn a_consumer_that_feeds_its_command_is_the_program() {
     let consumer = "import signal, subprocess, sys
 signal.signal(signal.SIGTERM, lambda *_: job.send_signal(signal.SIGQUIT))
