@@ -20,6 +20,8 @@ pub(super) struct Copied {
     /// The first file that names the other version.
     pub(super) file: PathBuf,
     pub(super) origin: PathBuf,
+    /// Even its own Python imports the other version's code. Otherwise only its scripts are affected.
+    pub(super) is_editable: bool,
 }
 
 /// `versions` has the directories of the versions that this machine remembers.
@@ -37,19 +39,21 @@ pub(super) fn find(definition: &Definition, versions: &[PathBuf]) -> Option<Copi
             others.iter().find(|other| real.starts_with(other) || path.starts_with(other)).map(PathBuf::from)
         };
 
-        let mut scripts = entries(&environment.join("bin")).filter(|script| !script.ends_with("activate"));
-        let by_script = scripts.find_map(|script| {
-            let python = interpreter(&script)?;
-            Some((version_of(&python).or_else(|| sibling_with(&python, &environment))?, script))
+        let by_import = editable_files(&environment).find_map(|file| {
+            let text = head(&file)?;
+            let mut paths = text.split(['\n', '"', '\'']).filter(|part| part.starts_with('/'));
+            Some((paths.find_map(|path| version_of(path.trim_end().as_ref()))?, file))
         });
-        let (origin, file) = by_script.or_else(|| {
-            editable_files(&environment).find_map(|file| {
-                let text = head(&file)?;
-                let mut paths = text.split(['\n', '"', '\'']).filter(|part| part.starts_with('/'));
-                Some((paths.find_map(|path| version_of(path.trim_end().as_ref()))?, file))
+        let is_editable = by_import.is_some();
+        let (origin, file) = by_import.or_else(|| {
+            let mut scripts =
+                entries(&environment.join("bin")).filter(|script| !script.ends_with("activate"));
+            scripts.find_map(|script| {
+                let python = interpreter(&script)?;
+                Some((version_of(&python).or_else(|| sibling_with(&python, &environment))?, script))
             })
         })?;
-        Some(Copied { environment, file, origin })
+        Some(Copied { environment, file, origin, is_editable })
     })
 }
 

@@ -51,21 +51,33 @@ pub(super) fn inspect(definition: &Definition, versions: &[PathBuf]) -> Findings
         list.extend(check(script, &python, definition));
     }
 
-    if let Some(Copied { environment, file, origin }) = copied {
+    if let Some(Copied { environment, file, origin, is_editable }) = copied {
         let remedy = recreate(&environment);
-        if !found.errors.iter().any(|error| error.ends_with(&remedy)) {
+        let fact = format!("{} names {}", file.display(), origin.display());
+        if !is_editable && starts_only_python(definition, &environment) {
+            found
+                .warnings
+                .push(format!("{fact}, so that script would run the libraries of that version. {remedy}"));
+        } else if !found.errors.iter().any(|error| error.ends_with(&remedy)) {
+            let version = &definition.unit.version;
             found.errors.push(format!(
-                "{} names {}, so {} would run the code or libraries of that version. {remedy}",
-                file.display(),
-                origin.display(),
-                definition.unit.version
+                "{fact}, so {version} would run the code or libraries of that version. {remedy}"
             ));
         }
     }
     found
 }
 
-/// Starting the program with the environment's own Python is no remedy: an editable installation still names the old code.
+/// Returns true if each command is the environment's own Python, which finds its libraries wherever it is.
+fn starts_only_python(definition: &Definition, environment: &Path) -> bool {
+    let lifecycle = &definition.lifecycle;
+    let commands = lifecycle.workers.values().chain(&lifecycle.before);
+    let first_words =
+        commands.map(|command| definition.directory.join(links::words(command).next().unwrap_or_default()));
+    let mut programs = first_words.chain(definition.invocation.program.clone());
+    programs.all(|program| is_python(&program) && program.starts_with(environment))
+}
+
 fn recreate(environment: &Path) -> String {
     format!("Delete {} and create it again at that path, instead of copying it", environment.display())
 }
@@ -148,6 +160,7 @@ mod tests {
         std::os::unix::fs::symlink("v2", root.join("current")).unwrap();
 
         let mut definition = Definition::example(&root.join("v2"));
+        definition.invocation.program = None;
         definition.invocation.search_path = root.join("v2/.venv/bin").into();
         definition.lifecycle.workers.insert("jobs".to_owned(), command.to_owned());
         let found = inspect(&definition, &[root.join("v1")]);
@@ -165,9 +178,10 @@ mod tests {
             ("./manage.py migrate", (2, 0)),
             (". .venv/bin/activate; python app.py", (1, 0)),
             ("sh linked.sh", (1, 1)),
-            (".venv/bin/python -m gunicorn", (1, 0)),
+            (".venv/bin/python -m gunicorn", (0, 1)),
+            (".venv/bin/python x.py && .venv/bin/gunicorn", (1, 1)),
             ("uv run --no-sync serve", (1, 0)),
-            (".venv/bin/python3 manage.py", (1, 0)),
+            ("./.venv/bin/python3 manage.py", (0, 1)),
         ] {
             assert_eq!(findings(command, "#!@/v1/.venv/bin/python3\n"), count, "{command}");
         }
