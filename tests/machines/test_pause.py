@@ -108,7 +108,13 @@ def test_a_version_that_is_still_starting_can_be_replaced(shop: Machine) -> None
 
 def test_a_slow_version_beside_the_old_one(machine: Machine) -> None:
     assert "none to go back to" in deploy(machine, "v1", SLOW, code=75)
-    assert "to deploy it anew" in deploy(machine, "v1", f"--start-timeout 1m {COMMAND}")
+    started = machine.sh("systemctl show --property=InvocationID kenger-app-shop@v1")
+    machine.sh("echo rewritten > /srv/shop/v1/schema.rb; echo >> /srv/shop/v1/app.py")
+    assert "have changed since its start" in machine.sh("kenger deploy shop --version v1 --dir /srv/shop/v1", code=75)
+    assert "add --replace" in deploy(machine, "v1", f"--start-timeout 1m {COMMAND}", code=73)
+    assert machine.sh("systemctl show --property=InvocationID kenger-app-shop@v1") == started
+
+    assert "to deploy it anew" in deploy(machine, "v1", f"--replace --start-timeout 1m {COMMAND}")
     machine.sh(QUICK_ROLLOUTS)
     serves(machine, "v1")
 

@@ -143,6 +143,20 @@ def test_two_versions_of_a_scheduler_never_run_together(machine):
     assert ticks(machine) == ["v1", "v2", "v1", "v3", "v1"]
 
 
+def test_a_canary_does_not_win_while_its_worker_waits_for_its_turn(machine):
+    finishing = f"trap 'until [ -e {STATE}/finish ]; do sleep 1; done; exit' TERM; while :; do sleep 1; done"
+    deploy(machine, "v1", f"--worker {shlex.quote(f'jobs={finishing}')} {COMMAND}")
+    machine.sh("kengerctl policy set shop --steps 50,100 --step-time 5s --bake-time 5s")
+
+    directory = upload(machine, "v2")
+    command = machine.start(f"kenger deploy shop --version v2 --dir {directory} --worker jobs=false")
+    command.wait_for("finishes its job")
+    eventually("the rollout waits", lambda: "paused" in machine.sh("kengerctl rollout status shop", code=None))
+    machine.sh(f"touch {STATE}/finish")
+    assert "worker jobs crashed" in command.result(code=76)
+    runs(machine, "v1", "v1:worker-jobs")
+
+
 def ticks(machine):
     """Returns the versions of `SCHEDULER` in the order in which they have acted."""
     return machine.sh(f"uniq {STATE}/ticks").split()

@@ -15,7 +15,7 @@ use super::paused::Paused;
 use super::pausing::{self, Guard};
 use super::release::{Release, Snapshot};
 use super::startup::{self, Failure};
-use super::{account, directories, installed, names, one_off, repair};
+use super::{account, directories, hand_over, installed, names, one_off, repair};
 use crate::driver::registry::Registry;
 use crate::driver::{self, Backend, Candidate, Deployment, OnFailure, Options, Pause, Tool, machines};
 use crate::machine::inventory;
@@ -123,6 +123,19 @@ impl<'a> Units<'a> {
         match &mut self.guard {
             Some(guard) => guard.arm().await,
             None => Ok(()),
+        }
+    }
+
+    /// Waits for the program, and tests a version that is new.
+    async fn await_version(&self, is_last_check: bool) -> Result<Option<Failure>> {
+        let Self { release, registry, .. } = self;
+        let failure = startup::await_program(&release.unit(), release).await?;
+        match failure {
+            None if !self.is_unproven() => Ok(None),
+            // No job delays the return of a server.
+            None if self.options.is_rollback && !is_last_check => startup::probation(release, false).await,
+            None => hand_over::await_and_judge(release, registry, is_last_check).await,
+            failure => Ok(failure),
         }
     }
 
@@ -243,9 +256,7 @@ impl Backend for Units<'_> {
             true => !self.release.has_port(),
             false => is_immediate || hosts_before.is_empty(),
         };
-        if let Some(failure) =
-            startup::await_version(&self.release, self.is_unproven(), is_last_check).await?
-        {
+        if let Some(failure) = self.await_version(is_last_check).await? {
             self.has_timed_out = failure.is_timeout();
             // A queue that is down must not keep the requests on a broken version.
             let is_of_worker = failure.unit.to_string() != self.release.unit().to_string();

@@ -7,7 +7,7 @@
 //! Modules use each other in one direction: [`files`], [`lifecycle`], [`links`], [`names`], [`python`] ← [`environment`], [`resolve`],
 //! [`unit`](mod@unit) ← [`env_files`], [`expansion`], [`program`], [`recovery`] ← [`definition`] ← [`account`], [`diagnosis`],
 //! [`directories`], [`pinning`], [`release`], [`variables`] ← [`paused`] ← [`attempt`], [`copied_environments`], [`history`],
-//! [`link_warnings`], [`template`] ← [`interpreters`], [`legacy`] ← [`cleanup`], [`installed`], [`startup`] ← [`pausing`], [`turn`] ←
+//! [`link_warnings`], [`template`] ← [`interpreters`], [`legacy`] ← [`cleanup`], [`installed`], [`startup`] ← [`hand_over`], [`pausing`], [`turn`] ←
 //! [`one_off`], [`repair`], [`settings`] ← [`backend`] ← [`resumption`], [`rollback`] ← [`app`].
 //! The [`driver`] has the sequence of a deployment, and [`backend`] is its back end.
 
@@ -24,6 +24,7 @@ mod env_files;
 mod environment;
 mod expansion;
 mod files;
+mod hand_over;
 mod history;
 mod installed;
 mod interpreters;
@@ -68,7 +69,7 @@ use crate::driver::registry::Registry;
 use crate::driver::{self, Backend, Options, conflict};
 use crate::machine::systemd;
 use crate::process::signals::StopSignals;
-use crate::process::terminal::{remark, say};
+use crate::process::terminal::{remark, say, warn};
 use crate::{CommandError, Result, block_on};
 use attempt::Attempt;
 use backend::Units;
@@ -257,7 +258,7 @@ async fn start_and_follow(start: Start<'_>, registry: &Registry, lock: &mut Opti
     }
 }
 
-/// Checks the command line, and starts nothing. It may stop a stalled version of the same name.
+/// Checks the command line, and starts nothing. With `--replace`, it stops a stalled version of the same name.
 async fn prepare(
     command: &DeployCommand,
     registry: &Registry,
@@ -301,13 +302,16 @@ async fn prepare(
     let options =
         Options { is_immediate, is_rollback: false, skips_jobs: command.skips_before, again, replace };
     if let Some(running) = previous.filter(|_| is_running) {
-        match check_unchanged(&definition, &running, registry).await {
-            Err(CommandError::Conflict(_)) if pausing::is_stalled(&running).await? => {
-                say(&format!("stopping {version}, which has not started, to deploy it anew"));
-                running.unit().stop().await?;
-            }
-            checked => return checked.map(|()| (definition, running, options)),
+        if !pausing::is_stalled(&running).await? {
+            check_unchanged(&definition, &running, registry).await?;
+            return Ok((definition, running, options));
         }
+        if !command.rollout.replace {
+            check_stalled(&definition, &running, registry)?;
+            return Ok((definition, running, options));
+        }
+        say(&format!("stopping {version}, which has not started, to deploy it anew"));
+        running.unit().stop().await?;
     }
 
     let files = Files::read(&definition.directory, definition.invocation.program.as_deref());
@@ -331,6 +335,23 @@ async fn check_user(new: &Release, registry: &Registry) -> Result<()> {
                 new.user
             )));
         }
+    }
+    Ok(())
+}
+
+/// A repeated command waits for a version that may be migrating. That may have rewritten its own files, as Rails does its schema.
+fn check_stalled(definition: &Definition, running: &Release, registry: &Registry) -> Result<()> {
+    let version = &running.version;
+    if !definition.runs_the_same_as(&installed::definition(running, registry)?) {
+        return Err(CommandError::Conflict(format!(
+            "{version} is still starting, with another command, directory or environment, and may be migrating; to stop it and \
+             deploy it anew, add --replace"
+        )));
+    }
+    if let Some(changes) = running.files.changes() {
+        warn(&format!(
+            "the files of {version} have changed since its start: {changes}; to restart it with them, add --replace"
+        ));
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use crate::run::short_runs::{RUN_MIN, SHORT_RUNS_MAX};
 use crate::{CommandError, Result};
 
 /// How long a process must keep running if no rollout judges it: a worker, or a program of `--stop-first`.
-const PROBATION: Duration = RUN_MIN;
+pub(super) const PROBATION: Duration = RUN_MIN;
 /// Enough for the short runs of a worker to count as a crash, with the pauses before its restarts.
 const EXTENDED_PROBATION: Duration = RUN_MIN.saturating_mul(2 * SHORT_RUNS_MAX);
 /// More than an error quotes, because a server's own stack traces may follow the cause.
@@ -94,20 +94,12 @@ impl Uptime {
     }
 }
 
-/// Waits for the program, and for the workers of a version that has just been started. If it `is_last_check`, as no rollout
-/// will judge the version, also waits until each worker has had a run that was not short.
-pub(super) async fn await_version(
-    release: &Release,
-    is_new: bool,
-    is_last_check: bool,
-) -> Result<Option<Failure>> {
-    let mut failure = await_program(&release.unit(), release).await?;
-    if failure.is_none() && is_new && is_last_check {
-        await_hand_over(release).await?;
-    }
-
+/// Watches a healthy version that has just been started, and its workers. If it `is_last_check`, as no rollout will judge the
+/// version, waits until each worker has had a run that was not short.
+pub(super) async fn probation(release: &Release, is_last_check: bool) -> Result<Option<Failure>> {
+    let mut failure = None;
     let lifecycle = &release.lifecycle;
-    let has_probation = is_new && (lifecycle.stop_first || !lifecycle.workers.is_empty());
+    let has_probation = lifecycle.stop_first || !lifecycle.workers.is_empty();
     let names = lifecycle.workers.keys().filter(|_| is_last_check);
     let mut unproven: Vec<_> = names.map(|name| (release.unit().worker(name), Uptime::default())).collect();
 
@@ -130,27 +122,6 @@ pub(super) async fn await_version(
         };
     }
     Ok(failure)
-}
-
-/// Waits while the workers of older versions finish their jobs, because this version's cannot be judged before they run.
-async fn await_hand_over(release: &Release) -> Result<()> {
-    let drain = Release::all(&release.namespace)?.iter().map(|other| other.lifecycle.drain_timeout()).max();
-    let started = Instant::now();
-    let deadline = started + drain.unwrap_or_default() + PROBATION;
-
-    for name in release.lifecycle.workers.keys() {
-        let mut is_announced = false;
-        while release.rival_rank(name).is_some_and(|rank| rank < release.rank())
-            && Instant::now() < deadline
-            && release.unit().is_running().await?
-        {
-            if started.elapsed() >= PROBATION && !std::mem::replace(&mut is_announced, true) {
-                remark(&format!("  waiting: the previous version's worker {name} finishes its job"));
-            }
-            sleep(STATE_INTERVAL).await;
-        }
-    }
-    Ok(())
 }
 
 pub(super) async fn crashed_worker(release: &Release) -> Result<Option<Failure>> {

@@ -17,7 +17,7 @@ use crate::units::paused::Paused;
 use crate::units::release::Release;
 use crate::units::unit::{STATE_INTERVAL, UnitState};
 use crate::units::{
-    account, cleanup, directories, installed, link_warnings, lock, repair, startup, variables,
+    account, cleanup, directories, hand_over, installed, link_warnings, lock, repair, startup, variables,
 };
 use crate::{CommandError, Result, driver};
 
@@ -87,7 +87,10 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     } else {
         restart_units(&release, lock).await?;
     }
-    let failure = startup::await_version(&release, true, true).await?;
+    let failure = match startup::await_program(&release.unit(), &release).await? {
+        None => hand_over::await_and_judge(&release, &registry, true).await?,
+        failure => failure,
+    };
 
     // Otherwise the spare keeps serving.
     if matches!(unit.state().await?, UnitState::Ready) && spare.is_running().await? {
