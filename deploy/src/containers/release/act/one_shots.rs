@@ -1,5 +1,7 @@
 //! Starts and awaits the one-shots, such as a migration on which nothing depends. Their failure is only a warning.
 
+use std::convert::Infallible;
+
 use tokio::time::{Instant, sleep};
 
 use super::attempt::{Attempt, Progress};
@@ -11,17 +13,36 @@ use crate::containers::container::Container;
 use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::docker::service::names;
 use crate::containers::release::plan::step::JOB_RESTARTS_MAX;
+use crate::containers::release::session::Session;
 use crate::process::terminal::{remark, say, warn};
 
 pub(super) async fn start(attempt: &mut Attempt<'_>, services: &[String]) -> Result<()> {
     attempt.started_one_shots.extend_from_slice(services);
-    if let Err(error) = creation::update(attempt, services).await {
+    let canary = if attempt.is_shielded { attempt.new.clone() } else { Vec::new() };
+    let session = attempt.session;
+    let started = tokio::select! {
+        started = creation::update(attempt, services) => started,
+        never = keep_drained(session, &canary) => match never {},
+    };
+    if let Err(error) = started {
         warn(&format!("{} did not start: {}", services.join(", "), error.describe().0));
     }
     if attempt.progress == Progress::Ready {
         attempt.late_one_shots = find_late(attempt, &[]).await?;
     }
     Ok(())
+}
+
+/// The canary registers while Compose creates the one-shots. If the registry fails, the next step reports that.
+async fn keep_drained(session: &Session<'_>, canary: &[Container]) -> Infallible {
+    loop {
+        if !canary.is_empty()
+            && let Ok((nodes, _)) = session.partition_nodes(canary).await
+        {
+            let _ = drain::begin(&session.registry.client, &nodes).await;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 pub(super) async fn started(attempt: &Attempt<'_>) -> Result<Vec<Container>> {
