@@ -112,6 +112,8 @@ fn unknown_variables() -> Vec<String> {
     known.insert("KENGER_CONTEXT".to_owned());
     // A variable of the Python SDK, which `kenger run` passes to its program.
     known.insert("KENGER_CACHE_DIR".to_owned());
+    // The units of `kenger deploy` set it for workers.
+    known.insert(kenger_deploy::run::turn::VARIABLE.to_owned());
     // Makes a debug build break one of its rules, to test the tests.
     known.extend(cfg!(debug_assertions).then(|| kenger_mutant::VARIABLE.to_owned()));
     names::unknown(source::environment().keys().map(String::as_str), &known)

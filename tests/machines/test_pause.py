@@ -108,6 +108,8 @@ def test_a_version_that_is_still_starting_can_be_replaced(shop: Machine) -> None
 
 def test_a_slow_version_beside_the_old_one(machine: Machine) -> None:
     assert "none to go back to" in deploy(machine, "v1", SLOW, code=75)
+    # It waits until the boot has finished.
+    machine.reboot()
     started = machine.sh("systemctl show --property=InvocationID kenger-app-shop@v1")
     machine.sh("echo rewritten > /srv/shop/v1/schema.rb; echo >> /srv/shop/v1/app.py")
     assert "have changed since its start" in machine.sh("kenger deploy shop --version v1 --dir /srv/shop/v1", code=75)
@@ -126,6 +128,7 @@ def test_a_slow_version_beside_the_old_one(machine: Machine) -> None:
 
         machine.sh(f"rm {STATE}/migrated")
         deploy(machine, "v3", code=75)
+        assert "v3 is still starting" in machine.sh("kenger app set shop LEVEL=debug", code=73)
         deploy(machine, "v4", "--wait", code=75)
         runs(machine, "v2", "v4")
         machine.sh(f"touch {STATE}/migrated")

@@ -25,7 +25,7 @@ pub(crate) mod standing;
 mod traffic;
 mod trap;
 mod tree;
-pub(crate) mod turn;
+pub mod turn;
 mod wrappers;
 
 use std::ffi::OsString;

@@ -15,7 +15,7 @@ use nix::libc::{F_UNLCK, F_WRLCK, O_NOFOLLOW, O_NONBLOCK, SEEK_SET, c_int, flock
 use tokio::time::{Instant, sleep};
 
 /// `RANK:FILE`, set by the units of `kenger deploy`. The highest rank runs.
-pub(crate) const VARIABLE: &str = "KENGER_WORKER_TURN";
+pub const VARIABLE: &str = "KENGER_WORKER_TURN";
 /// The offset of the claim of rank 0, beyond the turn of any rank.
 const CLAIMS: i64 = 1 << 33;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -53,7 +53,18 @@ impl Definition {
 
     /// Precedes [`Self::install`] for a new version, whose first start may be a migration of any length.
     pub(super) fn lift_start_timeout(&self) -> Result<()> {
-        let text = "# Written by `kenger deploy`, and deleted once the version is healthy.\n[Service]\nTimeoutStartSec=infinity\n";
+        // These are the default dependencies, except that multi-user.target does not wait for the start.
+        let text = "# Written by `kenger deploy`, and deleted once the version is healthy.
+[Unit]
+DefaultDependencies=no
+Requires=sysinit.target
+After=sysinit.target basic.target
+Conflicts=shutdown.target
+Before=shutdown.target
+
+[Service]
+TimeoutStartSec=infinity
+";
         Layout::System.write(&self.unit.first_start_file(), text, Access::Everyone)
     }
 

@@ -53,6 +53,9 @@ pub(super) async fn release(command: SetCommand) -> Result<()> {
     rollout.again |= version.as_ref().is_some_and(|version| withdrawn.deployments.contains(version));
 
     let current = installed::current(&registry).await?;
+    if !rollout.replace {
+        check_no_slow_canary(&current).await?;
+    }
     let definition = installed::definition(&current, &registry)?;
     let names = definition.variable_names();
     if env.is_empty() && !variables.can_change(&names) {
@@ -110,6 +113,19 @@ pub(super) async fn release(command: SetCommand) -> Result<()> {
         skips_before,
     };
     deploy(Start::Version(&command, &version), registry, lock).await
+}
+
+/// A further version would stop it, and this one has the old code.
+async fn check_no_slow_canary(current: &Release) -> Result<()> {
+    match Paused::read(&current.namespace)? {
+        Some(paused) if paused.version != current.version && paused.unit().is_running().await? => {
+            Err(CommandError::Conflict(format!(
+                "{} is still starting, and may be migrating; wait for it, or add --replace to stop it and keep the code of {}",
+                paused.version, current.version
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Returns the same name on each machine of a loop.
