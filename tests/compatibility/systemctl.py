@@ -15,7 +15,12 @@ from pathlib import Path
 
 UNITS = Path("/etc/systemd/system")
 STATES = Path("/run/units")
-DIRECTORIES = {"StateDirectory": "/var/lib", "CacheDirectory": "/var/cache", "LogsDirectory": "/var/log"}
+DIRECTORIES = {
+    "StateDirectory": "/var/lib",
+    "CacheDirectory": "/var/cache",
+    "LogsDirectory": "/var/log",
+    "RuntimeDirectory": "/run",
+}
 START_WORKER = "-+/bin/systemctl --no-block start "
 
 
@@ -109,6 +114,8 @@ def main() -> None:
     command = words[0]
     unit = words[-1]
 
+    if command == "try-restart" and state(unit) != "inactive":
+        command = "restart"
     if command in {"stop", "restart", "reload-or-restart"}:
         stop(unit)
     if command in {"start", "restart", "reload-or-restart"}:

@@ -108,8 +108,9 @@ def test_a_version_that_is_still_starting_can_be_replaced(shop: Machine) -> None
 
 def test_a_slow_version_beside_the_old_one(machine: Machine) -> None:
     assert "none to go back to" in deploy(machine, "v1", SLOW, code=75)
-    # It waits until the boot has finished.
-    machine.reboot()
+    machine.power_off()
+    machine.boot(waits_for_units=False)
+    eventually("the boot ends", lambda: machine.sh("systemctl is-active multi-user.target", code=None) == "active\n")
     started = machine.sh("systemctl show --property=InvocationID kenger-app-shop@v1")
     machine.sh("echo rewritten > /srv/shop/v1/schema.rb; echo >> /srv/shop/v1/app.py")
     assert "have changed since its start" in machine.sh("kenger deploy shop --version v1 --dir /srv/shop/v1", code=75)
