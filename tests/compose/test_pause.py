@@ -4,6 +4,7 @@ import os
 import signal
 
 import pytest
+from launcher import eventually
 from notes import MIGRATE, NAMED, ONE_SHOT, SERVE, alone, with_database, with_job
 from parts import name_of, part, runs
 from stack import docker
@@ -68,22 +69,38 @@ def test_a_rollback_works_after_the_containers_of_a_pause_were_pruned(start):
 
 
 @pytest.mark.parametrize("policy", ["always", "on-failure:3"])
-def test_no_reboot_starts_the_old_version_under_a_migration(start, policy):
+def test_no_reboot_starts_the_old_version_before_it_is_replaced(start, policy):
     def restart_policy():
         return notes.inspect(".HostConfig.RestartPolicy.Name}}:{{.HostConfig.RestartPolicy.MaximumRetryCount")
 
     notes = start(with_job(with_database(restart=policy)))
     before = (notes.ids("web"), restart_policy())
-    notes.edit("v2", "slow migration")
-    with notes.spawn("running migrate") as process:
-        notes.await_log("migrate v2", "migrate")
+    notes.edit("v2")
+    never_starts_job = 'case "$*" in *--detach*migrate) sleep 20; exit 1;; esac'
+    with notes.traced(never_starts_job), notes.spawn("running migrate") as process:
         os.killpg(process.pid, signal.SIGKILL)
     # The engine leaves only this one stopped.
     assert restart_policy() == "unless-stopped:0"
 
-    notes.compose("kill", "migrate")
     notes.release("--rollback")
     assert (notes.ids("web"), restart_policy()) == before
+
+
+def test_a_kill_during_a_job_leaves_no_old_container_to_restart(start):
+    base = with_job(with_database())
+    notes = start(lambda web: base(web) | {"init": part(web, command="true", **ONE_SHOT)})
+    old = notes.ids("web", "worker", "init")
+    notes.edit("v2", "slow migration")
+    with notes.spawn("running migrate") as process:
+        eventually(lambda: old.isdisjoint(docker("ps", "--all", "--quiet").split()))
+        os.killpg(process.pid, signal.SIGKILL)
+    assert running(notes) == {"db", "migrate"}
+    assert {name_of(notes, service) for service in ["web", "worker", "init"]} == {"v2"}
+
+    notes.compose("kill", "migrate")
+    notes.release("--rollback")
+    assert (notes.kenger.request(notes.namespace), name_of(notes, "worker")) == ((200, "v1"), "v1")
+    assert notes.lost() == set()
 
 
 @pytest.mark.parametrize("fields", [NAMED, {}], ids=["stop-first", "start-first"])

@@ -51,6 +51,22 @@ pub(super) async fn after_failure(attempt: &mut Attempt<'_>) -> Result<Option<Pa
     Ok(None)
 }
 
+/// Precedes each wait. A kill or a reboot during it must leave the project as a pause does.
+pub(super) async fn before_wait(attempt: &mut Attempt<'_>) {
+    let Plan { reaction, change, .. } = attempt.plan;
+    let stops_old = change.order == Order::StopFirst && change.replaces;
+    if *reaction != Reaction::Pause || !stops_old || attempt.is_old_retired {
+        return;
+    }
+
+    if let Ok(containers) = attempt.service().containers_of_project().await
+        && has_run(attempt, &containers)
+    {
+        // A container may need a file that the job is yet to write. A pause tries again, and warns.
+        attempt.is_old_retired = retire_old(attempt, &containers).await.is_ok();
+    }
+}
+
 /// They await the health of a service that may still become ready.
 fn name_waiting_companions(attempt: &Attempt<'_>) {
     let service = attempt.service();

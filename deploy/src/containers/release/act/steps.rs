@@ -6,7 +6,9 @@ use super::attempt::{Attempt, Progress};
 use super::judging::failure::Failure;
 use super::judging::visitors::Visitors;
 use super::traffic::drain;
-use super::{canary, companions, creation, dependencies, hooks, mounts, neighbors, one_shots, probation};
+use super::{
+    canary, companions, creation, dependencies, hooks, mounts, neighbors, one_shots, pause, probation,
+};
 use crate::containers::container::Container;
 use crate::containers::release::docker::service::names;
 use crate::containers::release::plan::Change;
@@ -137,7 +139,10 @@ async fn perform(attempt: &mut Attempt<'_>, step: &Step) -> Result<Option<Failur
         Step::StopCompanions(names) => attempt.stop_old_companions(names).await?,
 
         Step::StartDependency(need) => return dependencies::start(attempt, need).await,
-        Step::AwaitDependency(need) => return dependencies::await_condition(attempt, need).await,
+        Step::AwaitDependency(need) => {
+            pause::before_wait(attempt).await;
+            return dependencies::await_condition(attempt, need).await;
+        }
         Step::RestoreDependencies(names) => {
             companions::restore_dependencies(service, names, attempt.target.as_ref()).await?;
         }
@@ -221,6 +226,7 @@ async fn start_containers(attempt: &mut Attempt<'_>) -> Result<()> {
 }
 
 async fn await_ready(attempt: &mut Attempt<'_>) -> Result<Option<Failure>> {
+    pause::before_wait(attempt).await;
     if let Some(failure) = attempt.startup().until_ready(Duration::ZERO).await? {
         return Ok(Some(failure));
     }
