@@ -1,11 +1,12 @@
 //! One process below `kenger run`, and its place in the tree.
 
+use std::collections::HashSet;
 use std::iter::successors;
 
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use procfs::ProcResult;
-use procfs::process::{Process, Stat};
+use procfs::process::{FDPermissions, FDTarget, Process, Stat};
 
 /// Identifies a process, even after the kernel has reused its PID.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -76,6 +77,19 @@ impl Descendant {
         /// From `linux/sched.h`.
         const PF_FORKNOEXEC: u32 = 0x40;
         self.stat.flags & PF_FORKNOEXEC != 0
+    }
+
+    /// Returns whether the process has the other end of a pipe to which `writer` prints, as with `while read … < <(writer)`.
+    pub(super) fn reads_output_of(&self, writer: &Self) -> bool {
+        let pipes = |process: &Self, permission: FDPermissions| -> HashSet<u64> {
+            let files = process.read(Process::fd).into_iter().flatten().flatten();
+            let pipes = files.filter_map(|file| match file.target {
+                FDTarget::Pipe(inode) if file.mode().contains(permission) => Some(inode),
+                _ => None,
+            });
+            pipes.collect()
+        };
+        !pipes(self, FDPermissions::READ).is_disjoint(&pipes(writer, FDPermissions::WRITE))
     }
 
     /// Reads from `/proc`. Returns `None` if the process has exited, or belongs to another user.

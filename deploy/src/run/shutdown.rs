@@ -45,7 +45,7 @@ enum State {
     Untouched,
     /// A wrapper, which is expected to exit with its program.
     Bypassed,
-    /// A shell that is paused, so that it cannot go on to its next command. It gets this signal after its program's exit.
+    /// A shell that gets this signal after its program's exit. It is paused if possible, so that it cannot go on to its next command.
     Held(Signal),
     Signalled,
     /// It has got the signal from its parent's trap.
@@ -119,9 +119,10 @@ impl Shutdown {
             return self.stop(tree, process, signal);
         }
 
-        // SIGSTOP fails for another user's shell.
-        let is_held =
-            process.wrapper == Some(Wrapper::Shell) && kill(process.id.pid, Signal::SIGSTOP).is_ok();
+        // A program would block on its output if its reader were paused. SIGSTOP fails for another user's shell.
+        let is_held = process.wrapper == Some(Wrapper::Shell)
+            && (wrapped.iter().any(|child| process.reads_output_of(child))
+                || kill(process.id.pid, Signal::SIGSTOP).is_ok());
         self.enter(process, if is_held { State::Held(signal) } else { State::Bypassed });
         for child in wrapped {
             self.deliver(tree, child, signal);

@@ -133,6 +133,26 @@ fn the_trap_of_a_script_with_job_control_runs() {
 }
 
 #[test]
+fn a_script_that_reads_the_output_keeps_reading() {
+    // More than a pipe holds.
+    let worker = "import signal, sys, time
+def stop(*_):
+    print(('x' * 99 + chr(10)) * 2000, flush=True)
+    sys.exit('program saved')
+signal.signal(signal.SIGTERM, stop)
+print('program runs', file=sys.stderr)
+time.sleep(60)";
+    let service = Service::new();
+    fs::write(service.directory.path().join("verbose.py"), worker).unwrap();
+    let script = "exec bash -c 'while read -r line; do :; done < <(exec python3 verbose.py)'";
+    let mut running = start(&service, "worker", script);
+
+    running.signal(Signal::SIGTERM);
+    running.line("program saved");
+    assert!(running.exit_code().is_some());
+}
+
+#[test]
 fn a_consumer_that_feeds_its_command_is_the_program() {
     let consumer = "import signal, subprocess, sys
 signal.signal(signal.SIGTERM, lambda *_: job.send_signal(signal.SIGQUIT))
