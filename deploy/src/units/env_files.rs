@@ -25,10 +25,26 @@ pub(super) struct EnvFiles(Vec<EnvFile>);
 struct EnvFile {
     path: PathBuf,
     is_expanded: bool,
+    /// A pipe or a descriptor. Only a command that names it can read it.
+    #[serde(default)]
+    is_stream: bool,
     /// The SHA-256 of each value as it was written. An override or an expansion is thus no change.
     digests: BTreeMap<String, String>,
     /// The variables that have their value from this file.
     supplied: BTreeSet<String>,
+}
+
+impl EnvFile {
+    fn can_be_read_again(&self) -> bool {
+        !self.is_stream && self.path.is_file()
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        if self.is_stream || other.is_stream {
+            return self.is_stream == other.is_stream && self.path == other.path;
+        }
+        self.path.canonicalize().is_ok_and(|real| other.path.canonicalize().is_ok_and(|other| other == real))
+    }
 }
 
 /// Which files a command reads.
@@ -77,13 +93,14 @@ impl EnvFiles {
         directory: &Path,
         scope: Scope,
     ) -> Result<Reading> {
-        let known = self.0.iter().filter(|file| scope == Scope::All && file.path.is_file());
+        let is_read = |file: &EnvFile| file.can_be_read_again() || named.contains(&file.path);
+        let known = self.0.iter().filter(|file| scope == Scope::All && is_read(file));
         let earlier: BTreeMap<_, _> = known.flat_map(|file| file.digests.clone()).collect();
 
         let mut reading = Reading::default();
         let mut sources = self.sources(named, expands, directory, scope)?;
         for Source { record, lines, .. } in &mut sources {
-            if lines.is_none() && scope == Scope::All && record.path.is_file() {
+            if lines.is_none() && scope == Scope::All && record.can_be_read_again() {
                 match may_be_planted(&record.path) {
                     true => reading.untrusted.push(record.path.clone()),
                     false => *lines = Some(environment::read(&record.path)?),
@@ -128,15 +145,18 @@ impl EnvFiles {
         let mut last = 0;
         for given in named {
             let lines = Some(environment::read(given)?);
-            let path = lasting_path(given, directory);
-            let real = path.as_ref().and_then(|path| path.canonicalize().ok());
-            let known = sources
-                .iter()
-                .position(|other| real.is_some() && other.record.path.canonicalize().ok() == real);
+            let lasting = lasting_path(given, directory);
+            let is_stream = lasting.is_none();
+            let path = lasting.unwrap_or_else(|| given.clone());
+            // What is piped to `app set` is an addition, and no new edition of what the deployments get.
+            let is_lasting = !is_stream || (scope == Scope::All && path.to_str().is_some());
 
-            let record = known.map(|index| sources.remove(index).record).unwrap_or_default();
-            let is_lasting = path.is_some();
-            let record = EnvFile { path: path.unwrap_or_default(), is_expanded: expands, ..record };
+            let mut record = EnvFile { path, is_expanded: expands, is_stream, ..EnvFile::default() };
+            let known = sources.iter().position(|other| is_lasting && other.record.is_same(&record));
+            if let Some(index) = known {
+                let EnvFile { digests, supplied, .. } = sources.remove(index).record;
+                record = EnvFile { digests, supplied, ..record };
+            }
             last = known.filter(|index| scope == Scope::All && *index >= last).unwrap_or(sources.len());
             sources.insert(last, Source { record, lines, is_lasting });
         }

@@ -72,6 +72,20 @@ fn a_file_that_is_gone_changes_nothing() {
 }
 
 #[test]
+fn a_descriptor_is_the_same_file_for_each_deployment_that_names_it() {
+    for (steps, expected) in [
+        ("a: KEY=2; deploy --env-file FD", "KEY=2"),
+        ("set -e KEY=own; a: KEY=1; deploy --env-file FD", "KEY=own"),
+        ("a: KEY=2; deploy", "DEBUG=1 KEY=1"),
+        ("a: OTHER=1; set --env-file FD", "DEBUG=1 KEY=1 OTHER=1"),
+        ("a: OTHER=1; set --env-file FD; a: KEY=2; deploy --env-file FD", "KEY=2 OTHER=1"),
+    ] {
+        let steps = format!("a: KEY=1 DEBUG=1; deploy --env-file FD; {steps}");
+        assert_eq!(after(&steps.replace("FD", "/proc/self/root@/a")), expected, "{steps}");
+    }
+}
+
+#[test]
 fn a_later_file_overrides_an_earlier_one() {
     for (steps, expected) in [
         ("a: KEY=2; deploy", "KEY=b"),
