@@ -1,10 +1,11 @@
 //! The signals that `kenger run` gets for the program.
 
-use std::fs;
 use std::io;
 
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use procfs::FromRead;
+use procfs::process::Status;
 use tokio::io::unix::AsyncFd;
 
 use super::descendant::has_signal;
@@ -59,7 +60,5 @@ impl Signals {
 
 /// Returns the mask of the signals that this process has ignored since its start.
 fn ignored() -> io::Result<u64> {
-    let status = fs::read_to_string("/proc/self/status")?;
-    let digits = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap_or_default();
-    u64::from_str_radix(digits.trim(), 16).map_err(io::Error::other)
+    Status::from_file("/proc/self/status").map(|status| status.sigign).map_err(io::Error::other)
 }
