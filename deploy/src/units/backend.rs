@@ -68,7 +68,7 @@ impl<'a> Units<'a> {
             directories::check(&definition).await?;
             let highest = Release::all(&release.namespace)?.iter().map(Release::rank).max();
             definition.invocation.rank = highest.unwrap_or_default().saturating_add(1);
-            release.invocation = Some(definition.invocation.clone());
+            release.invocation = definition.invocation.clone();
             Attempt::record(registry, &release, options).await?;
         }
 

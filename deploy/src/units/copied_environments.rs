@@ -72,7 +72,7 @@ fn may_use(definition: &Definition, environment: &Path) -> bool {
     let name = environment.file_name().unwrap_or_default();
     let has_name = |path: &Path| path.iter().any(|part| part == name);
 
-    let mut is_named = definition.invocation.program_as_typed().is_some_and(has_name);
+    let mut is_named = definition.invocation.typed_program.as_deref().is_some_and(has_name);
     definition.map_texts(|_, text, _| {
         is_named |= links::words(&text.to_string_lossy()).any(|word| has_name(word.as_ref()));
         None

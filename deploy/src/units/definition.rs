@@ -45,7 +45,7 @@ pub(super) struct Definition {
 pub(super) struct Invocation {
     /// See [`Program::resolved`]. `None` if there are only workers.
     pub(super) program: Option<PathBuf>,
-    /// See [`Program::typed`]. `None` if a release before 0.12 has written the record.
+    /// See [`Program::typed`]. `None` without a program.
     pub(super) typed_program: Option<PathBuf>,
     pub(super) arguments: Vec<OsString>,
     /// The variable `PATH`.
@@ -57,8 +57,11 @@ pub(super) struct Invocation {
     /// The directories of earlier versions, for `kenger files`.
     #[serde(default)]
     pub(super) assets_from: Vec<PathBuf>,
-    /// The links that stand for the version's directory. `None` if a release before 0.11 has written the record.
-    pub(super) links: Option<Vec<Link>>,
+    /// The links that stand for the version's directory.
+    pub(super) links: Vec<Link>,
+    /// Its settings may name further ones, which [`pin_links`](super::repair::pin_links) finds.
+    #[serde(default)]
+    pub(super) has_unknown_links: bool,
     #[serde(default)]
     pub(super) env_files: EnvFiles,
     /// Grows with each version that a command starts. Of two versions of a worker, that with the higher rank runs.
@@ -70,11 +73,6 @@ impl Invocation {
     pub(super) fn set_program(&mut self, program: Program) {
         self.program = Some(program.resolved);
         self.typed_program = Some(program.typed);
-    }
-
-    /// Returns the path at which the next version looks for its program.
-    pub(super) fn program_as_typed(&self) -> Option<&Path> {
-        self.typed_program.as_deref().or(self.program.as_deref())
     }
 }
 
@@ -247,7 +245,7 @@ impl Definition {
 
         let flags: Vec<_> =
             flags.iter().map(|(name, value)| format!("--{name}={}", shell_word(value))).collect();
-        let command = self.command_with(self.invocation.program_as_typed());
+        let command = self.command_with(self.invocation.typed_program.as_deref());
         format!("kenger deploy {} {} -- {command}", self.unit.namespace, flags.join(" "))
     }
 }

@@ -162,8 +162,7 @@ fn verdict(rollouts: &[Rollout], release: &Release) -> Outcome {
     let is_earlier = |other| appearances().find(|first| [version, other].contains(first)) == Some(other);
 
     match rollouts.iter().find(|rollout| rollout.from == *version || rollout.to == *version) {
-        // Releases 0.4 and 0.5 have recorded no outcomes.
-        None if release.invocation.is_none() => Outcome::Served,
+        None if release.is_presumed_good => Outcome::Served,
         None => Outcome::Undecided,
         Some(last) if last.to == *version => match last.state {
             RolloutState::Done => Outcome::Served,

@@ -5,9 +5,9 @@ use std::time::Duration;
 use kenger_types::NamespaceName;
 
 use super::definition::Definition;
+use super::environment;
 use super::paused::Paused;
 use super::release::Release;
-use super::{environment, legacy};
 use crate::driver::registry::Registry;
 use crate::{CommandError, Result};
 
@@ -50,14 +50,18 @@ pub(super) fn not_deployed(namespace: &NamespaceName) -> CommandError {
 
 pub(super) fn definition(release: &Release, registry: &Registry) -> Result<Definition> {
     let unit = release.unit();
-    let (invocation, variables) = match &release.invocation {
-        Some(invocation) => (invocation.clone(), environment::read_installed(&unit.environment_file())?),
-        None => legacy::read(release)?,
-    };
+    if release.lacks_command() {
+        return Err(CommandError::Other(format!(
+            "cannot find the command in {}; deploy it with `-- PROGRAM`",
+            unit.file().display()
+        )));
+    }
+
+    let variables = environment::read_installed(&unit.environment_file())?;
     Ok(Definition {
         unit,
         directory: release.directory.clone(),
-        invocation,
+        invocation: release.invocation.clone(),
         variables: environment::merge(variables),
         endpoints: registry.endpoints(),
         lifecycle: release.lifecycle.clone(),

@@ -21,12 +21,13 @@ struct Uses {
 
 impl Definition {
     pub(super) fn links(&self) -> &[Link] {
-        self.invocation.links.as_deref().unwrap_or_default()
+        &self.invocation.links
     }
 
-    /// Adds the links whose paths are new.
+    /// Adds the links whose paths are new. No others are left to find then.
     pub(super) fn adopt_links(&mut self, known: Vec<Link>) {
-        let links = self.invocation.links.get_or_insert_default();
+        self.invocation.has_unknown_links = false;
+        let links = &mut self.invocation.links;
         for link in known {
             if links.iter().all(|other| other.path != link.path) {
                 links.push(link);

@@ -5,14 +5,13 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use kenger_types::{NamespaceName, ServiceVersion};
-use serde::de::IgnoredAny;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use super::definition::{Definition, Invocation};
 use super::files::Files;
 use super::lifecycle::Lifecycle;
-use super::names;
 use super::unit::{Unit, files_in};
+use super::{legacy, names};
 use crate::Result;
 use crate::machine::layout::{Access, Layout, failed};
 use crate::machine::systemd;
@@ -20,7 +19,7 @@ use crate::run::turn;
 
 pub(super) const DIRECTORY: &str = "/var/lib/kenger-deploy";
 
-/// Stored as JSON. A field that is added later needs a default.
+/// Stored as JSON. A field that is added later needs a default, or a step in [`legacy::migrate`].
 #[derive(Serialize, Deserialize)]
 pub(super) struct Release {
     pub(super) namespace: NamespaceName,
@@ -30,8 +29,8 @@ pub(super) struct Release {
     pub(super) user: String,
     pub(super) directory: PathBuf,
     pub(super) files: Files,
-    /// `None` until a version of release 0.4 or 0.5 is started again.
-    pub(super) invocation: Option<Invocation>,
+    /// Has no program if there are only workers, or if the command is [unknown](Self::lacks_command).
+    pub(super) invocation: Invocation,
     #[serde(default)]
     pub(super) lifecycle: Lifecycle,
     /// Its unit was never started: the deployment is still at `--before`, or was killed there.
@@ -42,6 +41,9 @@ pub(super) struct Release {
     pub(super) is_stopped: bool,
     #[serde(default)]
     pub(super) outcome: Outcome,
+    /// It has served unless a rollout says otherwise. Releases before 0.6 have recorded no outcome.
+    #[serde(default)]
+    pub(super) is_presumed_good: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -55,16 +57,11 @@ pub(super) enum Outcome {
     /// It has remained the stable version, because the next deployment failed at this time.
     Kept { at_ms: u64 },
     /// A rollback has made it the stable version again, or has ended its successor's deployment. The content is stored as `null`.
-    Restored(#[serde(deserialize_with = "ignore")] ()),
+    Restored(()),
     /// Its rollout was rolled back or aborted.
     Failed,
     /// It was the stable version, and an operator has rolled it back.
     Reverted,
-}
-
-/// Releases before 0.13 have stored an object there.
-fn ignore<'de, D: Deserializer<'de>>(deserializer: D) -> Result<(), D::Error> {
-    IgnoredAny::deserialize(deserializer).map(drop)
 }
 
 impl Outcome {
@@ -82,11 +79,12 @@ impl Release {
             user: definition.user(),
             directory: definition.directory.clone(),
             files,
-            invocation: Some(definition.invocation.clone()),
+            invocation: definition.invocation.clone(),
             lifecycle: definition.lifecycle.clone(),
             is_pending: true,
             is_stopped: false,
             outcome: Outcome::Undecided,
+            is_presumed_good: false,
         }
     }
 
@@ -95,11 +93,16 @@ impl Release {
     }
 
     pub(super) fn has_port(&self) -> bool {
-        self.invocation.as_ref().is_none_or(|invocation| invocation.program.is_some())
+        self.invocation.program.is_some() || self.lacks_command()
+    }
+
+    /// Returns true if only its unit had the command, and an operator has edited that.
+    pub(super) fn lacks_command(&self) -> bool {
+        self.invocation.program.is_none() && self.lifecycle.workers.is_empty()
     }
 
     pub(super) fn rank(&self) -> u32 {
-        self.invocation.as_ref().map_or(0, |invocation| invocation.rank)
+        self.invocation.rank
     }
 
     /// Returns the rank of another version that runs this worker instead.
@@ -193,5 +196,6 @@ fn path(unit_stem: &str) -> PathBuf {
 }
 
 fn read(path: &Path) -> Result<Release> {
-    fs::read(path).and_then(|json| Ok(serde_json::from_slice(&json)?)).map_err(failed(path))
+    let unit_text = |unit: &Unit| fs::read_to_string(unit.file()).ok();
+    fs::read(path).and_then(|json| Ok(legacy::migrate(&json, unit_text)?)).map_err(failed(path))
 }

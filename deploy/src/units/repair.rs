@@ -64,7 +64,7 @@ async fn repair_version(path: &Path) -> Result<()> {
 
 /// Pins the [links](super::links) that were unknown when a unit was written, and restarts nothing. Needs the application's lock.
 ///
-/// Releases before 0.11 have recorded none. One counts if it leads to the version that is being `deployed`, or to the current one.
+/// If the record has none, one counts if it leads to the version that is being `deployed`, or to the current one.
 pub(super) async fn pin_links(registry: &Registry, deployed: Option<&Path>) -> Result<()> {
     let Some(current) = installed::find_current(registry).await? else { return Ok(()) };
     let directories = deployed.into_iter().chain([&*current.directory]);
@@ -74,7 +74,7 @@ pub(super) async fn pin_links(registry: &Registry, deployed: Option<&Path>) -> R
         let Ok(mut definition) = installed::definition(&release, registry) else { continue };
         // A link may not have led to the current version yet when that was deployed.
         let is_current = release.version == current.version;
-        let is_recorded = definition.invocation.links.is_some();
+        let is_recorded = !definition.invocation.has_unknown_links;
         if is_recorded && !(is_current && definition.links().is_empty()) {
             continue;
         }
@@ -89,7 +89,7 @@ pub(super) async fn pin_links(registry: &Registry, deployed: Option<&Path>) -> R
         if definition.names_a_link() {
             definition.report_links();
             definition.install().await?;
-            release.invocation = Some(definition.invocation);
+            release.invocation = definition.invocation;
             release.save()?;
         } else if is_current && !is_recorded {
             warn_of_links_to_siblings(&definition);
@@ -101,7 +101,7 @@ pub(super) async fn pin_links(registry: &Registry, deployed: Option<&Path>) -> R
 /// Restarts the workers of releases before 0.13 that would run beside those of a `new` version, because they do not take turns.
 /// If it `waits`, their jobs have finished when this returns. Needs the application's lock.
 pub(super) async fn make_workers_take_turns(registry: &Registry, new: &Release, waits: bool) -> Result<()> {
-    for mut old in startup::running_beside(&new.unit()).await? {
+    for old in startup::running_beside(&new.unit()).await? {
         let mut outdated = Vec::new();
         for name in old.lifecycle.workers.keys().filter(|name| new.lifecycle.workers.contains_key(*name)) {
             let unit = old.unit().worker(name);
@@ -120,7 +120,7 @@ pub(super) async fn make_workers_take_turns(registry: &Registry, new: &Release, 
             old.version
         ));
         let definition = installed::definition(&old, registry)?;
-        old.invocation = Some(definition.invocation.clone());
+        // A migrated record may depend on the unit that is about to be replaced.
         old.save()?;
         definition.install().await?;
         let command = ["try-restart"].into_iter().chain((!waits).then_some("--no-block"));

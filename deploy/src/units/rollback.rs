@@ -81,7 +81,6 @@ pub(super) async fn begin<'a>(
     release.lifecycle.stop_first |= !is_paused && installed::current(registry).await?.lifecycle.stop_first;
     command.settings.lifecycle.apply(&mut release.lifecycle);
     let definition = installed::definition(&release, registry)?;
-    release.invocation = Some(definition.invocation.clone());
 
     say(&format!("rolling back to {} {version}", release.namespace));
     if let Some(latest) = history.releases.first() {

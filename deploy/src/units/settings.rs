@@ -194,7 +194,7 @@ impl Settings {
             }
             _ => path.to_owned(),
         };
-        let program = match previous.invocation.program_as_typed() {
+        let program = match previous.invocation.typed_program.as_deref() {
             _ if !self.program.is_empty() => None,
             Some(_)
                 if self.keeps_code && previous.invocation.program.as_deref().is_some_and(is_executable) =>
@@ -211,7 +211,7 @@ impl Settings {
             env::join_paths(env::split_paths(&previous.invocation.search_path).map(|entry| moved(&entry)));
         let search_path = search_path.unwrap_or(previous.invocation.search_path);
 
-        let mut invocation = Invocation { search_path, links: None, ..previous.invocation };
+        let mut invocation = Invocation { search_path, links: Vec::new(), ..previous.invocation };
         if let Some(program) = program {
             invocation.set_program(program);
         }
@@ -332,8 +332,7 @@ fn shell_search_path() -> OsString {
 }
 
 fn inherited_links(previous: &Release, directory: &Path) -> Vec<Link> {
-    let links = previous.invocation.iter().filter_map(|invocation| invocation.links.as_ref()).flatten();
-    links.filter_map(|link| link.moved(&previous.directory, directory)).collect()
+    previous.invocation.links.iter().filter_map(|link| link.moved(&previous.directory, directory)).collect()
 }
 
 /// Such a link was never seen to stand for the deployed directory, so it may be meant to lead to the old one.

@@ -43,7 +43,6 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     command.lifecycle.apply(&mut release.lifecycle);
     let definition = installed::definition(&release, &registry)?;
     definition.check()?;
-    release.invocation = Some(definition.invocation.clone());
 
     let version = &release.version;
     if let Some(changes) = release.files.changes() {

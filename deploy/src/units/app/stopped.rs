@@ -22,7 +22,7 @@ pub(super) async fn is_stopped(registry: &Registry, current: &Release) -> Result
             return Ok(false);
         }
     }
-    // Releases before 0.11 have not recorded the stop.
+    // An operator may have disabled the unit by hand.
     Ok(current.is_stopped || !is_replaced(registry, current).await?)
 }
 
@@ -52,7 +52,7 @@ pub(super) async fn set(registry: &Registry, settings: &Settings, migrates: bool
     }
     new.report_links();
     new.warnings().iter().for_each(|warning| warn(warning));
-    release.invocation = Some(new.invocation.clone());
+    release.invocation = new.invocation.clone();
     release.lifecycle = new.lifecycle.clone();
 
     let _deferred = StopSignals::listen()?;
