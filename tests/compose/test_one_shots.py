@@ -2,6 +2,7 @@
 
 import os
 import signal
+import subprocess
 
 import pytest
 from launcher import eventually
@@ -44,13 +45,17 @@ def test_a_one_shot_runs_again_but_not_in_a_rollback(start, layout, mode):
 def test_a_one_shot_starts_only_once_the_old_version_has_stopped(start):
     notes = start_and_migrate(start, with_init())
     [old] = notes.ids("web")
-    since = notes.inspect(".State.FinishedAt", "init")
     notes.edit("v2")
-    notes.release("--now")
+    # The engine remembers only its latest events.
+    command = ["docker", "events", "--filter=event=die", "--filter=event=start", "--format={{.Action}} {{.Actor.ID}}"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as listener:
+        try:
+            notes.release("--now")
+        finally:
+            listener.terminate()
+        events = listener.stdout.read()
 
     [init] = notes.ids("init")
-    filters = [f"--filter={own}" for own in [f"container={old}", f"container={init}", "event=die", "event=start"]]
-    events = docker("events", f"--since={since}", "--until=0s", *filters, "--format={{.Action}} {{.Actor.ID}}")
     assert events.index(f"die {old}") < events.index(f"start {init}")
 
 

@@ -49,12 +49,13 @@ def test_after_a_failed_job_only_a_rollback_starts_the_old_version(start):
 
     notes.release("--rollback")
     assert notes.kenger.request(notes.namespace) == (200, "v1")
-    assert (name_of(notes, "worker"), running(notes), notes.ids("migrate", "init")) == (
-        "v1",
-        {"db", "web", "worker"},
-        set(),
-    )
+    assert (name_of(notes, "worker"), running(notes), notes.ids("init")) == ("v1", {"db", "web", "worker"}, set())
+    assert (name_of(notes, "migrate"), notes.inspect(".State.Status", "migrate")) == ("v1", "created")
     assert notes.inspect(".HostConfig.RestartPolicy.Name") == "always"
+
+    notes.compose("stop", "--timeout=1", "web")
+    notes.compose("start", "web")
+    notes.expect("v1")
 
 
 def test_a_rollback_works_after_the_containers_of_a_pause_were_pruned(start):
@@ -76,8 +77,9 @@ def test_no_reboot_starts_the_old_version_before_it_is_replaced(start, policy):
     notes = start(with_job(with_database(restart=policy)))
     before = (notes.ids("web"), restart_policy())
     notes.edit("v2")
-    never_starts_job = 'case "$*" in *--detach*migrate) sleep 20; exit 1;; esac'
-    with notes.traced(never_starts_job), notes.spawn("running migrate") as process:
+    never_replaces = 'case "$*" in *--progress=quiet*--no-start*) sleep 60; exit 1;; esac'
+    with notes.traced(never_replaces), notes.spawn("-1 first") as process:
+        eventually(lambda: "web" not in running(notes))
         os.killpg(process.pid, signal.SIGKILL)
     # The engine leaves only this one stopped.
     assert restart_policy() == "unless-stopped:0"
@@ -92,9 +94,9 @@ def test_a_kill_during_a_job_leaves_no_old_container_to_restart(start):
     old = notes.ids("web", "worker", "init")
     notes.edit("v2", "slow migration")
     with notes.spawn("running migrate") as process:
-        eventually(lambda: old.isdisjoint(docker("ps", "--all", "--quiet").split()))
+        assert old.isdisjoint(docker("ps", "--all", "--quiet").split())
+        eventually(lambda: running(notes), {"db", "migrate"})
         os.killpg(process.pid, signal.SIGKILL)
-    assert running(notes) == {"db", "migrate"}
     assert {name_of(notes, service) for service in ["web", "worker", "init"]} == {"v2"}
 
     notes.compose("kill", "migrate")
@@ -131,6 +133,7 @@ def test_a_failure_before_anything_has_run_goes_back(start, layout, broken):
     with notes.visited():
         assert "serves again" in notes.release(code=76)
     assert (notes.kenger.request(notes.namespace), notes.failures) == ((200, "v1"), [])
+    assert {name_of(notes, service) for service in notes.compose("ps", "--all", "--services").split()} == {"v1"}
 
 
 def test_a_failed_restart_and_a_failed_rollback_go_back(start):

@@ -52,8 +52,8 @@ pub(super) struct Attempt<'a> {
     pub(super) has_run_before: bool,
     /// No container shows that.
     pub(super) has_run_hooks: bool,
-    /// Containers that are only created have replaced the old version's stopped ones.
-    pub(super) is_old_retired: bool,
+    /// Containers that are only created may have replaced the old version's stopped ones.
+    pub(super) has_retired_old: bool,
     /// The temporary names of planned images whose tags have moved.
     pub(super) aliases: BTreeSet<String>,
     /// A dependency runs the new version, but has not become healthy. It may be migrating.
@@ -111,7 +111,7 @@ impl<'a> Attempt<'a> {
             progress: Progress::Starting,
             has_run_before: !plan.change.needs_start,
             has_run_hooks: false,
-            is_old_retired: false,
+            has_retired_old: false,
             aliases: BTreeSet::new(),
             has_late_dependency: false,
             earlier_jobs: Vec::new(),

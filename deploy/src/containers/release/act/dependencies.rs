@@ -16,6 +16,7 @@ use crate::containers::container::{Container, HealthStatus};
 use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::docker::service::Service;
 use crate::containers::release::plan::step::{Action, JOB_RESTARTS_MAX, Need, Step};
+use crate::containers::release::records::previous::Previous;
 use crate::process::terminal::{say, warn};
 
 /// How long the engine may fail during the wait for a job.
@@ -36,7 +37,29 @@ pub(super) async fn await_earlier_jobs(attempt: &mut Attempt<'_>, containers: &[
 pub(super) async fn remove_ended_jobs(attempt: &Attempt<'_>, containers: &[String]) -> Result<()> {
     let mut jobs = attempt.service().refresh(&attempt.seen.named(containers)).await?;
     jobs.retain(|job| !job.is_active());
-    attempt.service().apply("rm", &jobs).await
+    withdraw_jobs(attempt.service(), &jobs, attempt.target.as_ref()).await
+}
+
+/// Removes the containers of jobs. Those in the record return without running, because `docker compose start` does not start a service
+/// whose job has no container.
+pub(super) async fn withdraw_jobs(
+    service: &Service<'_>,
+    jobs: &[Container],
+    record: Option<&Previous>,
+) -> Result<()> {
+    service.apply("rm", jobs).await?;
+    for (name, old) in record.into_iter().flat_map(|record| &record.jobs) {
+        if jobs.iter().any(|job| job.service() == name)
+            && service.host.has_image(&old.model()?.image).await?
+            && let Err(error) = old.take_over(&service.other(name)).await
+        {
+            warn(&format!(
+                "{name} has no container until the next `docker compose up`: {}",
+                error.describe().0
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// An error may have ended the wait for a job, and the old version must not start under its migration.

@@ -7,6 +7,7 @@ use crate::containers::container::Container;
 use crate::containers::release::plan::role::Role;
 use crate::containers::release::plan::{DATA_WARNING, Plan, Reaction};
 use crate::containers::release::project::definition::Order;
+use crate::containers::release::records::previous::Previous;
 use crate::driver::Pause;
 use crate::process::terminal::warn;
 
@@ -51,20 +52,35 @@ pub(super) async fn after_failure(attempt: &mut Attempt<'_>) -> Result<Option<Pa
     Ok(None)
 }
 
-/// Precedes each wait. A kill or a reboot during it must leave the project as a pause does.
-pub(super) async fn before_wait(attempt: &mut Attempt<'_>) {
+/// Precedes the start of a job or companion, and the wait for the version. A kill or a reboot must then leave the project as a pause
+/// does. This cannot wait until a job runs: the engine fills each empty volume of a container that it creates.
+pub(super) async fn prepare(attempt: &mut Attempt<'_>) {
     let Plan { reaction, change, .. } = attempt.plan;
     let stops_old = change.order == Order::StopFirst && change.replaces;
-    if *reaction != Reaction::Pause || !stops_old || attempt.is_old_retired {
+    if *reaction != Reaction::Pause || !stops_old || attempt.has_retired_old {
         return;
     }
 
-    if let Ok(containers) = attempt.service().containers_of_project().await
-        && has_run(attempt, &containers)
-    {
+    attempt.has_retired_old = true;
+    if let Ok(containers) = attempt.service().containers_of_project().await {
         // A container may need a file that the job is yet to write. A pause tries again, and warns.
-        attempt.is_old_retired = retire_old(attempt, &containers).await.is_ok();
+        let _ = retire_old(attempt, &containers).await;
     }
+}
+
+/// Undoes [`prepare`] for the jobs and one-shots, which `docker compose restart` would run on the old version's data.
+pub(super) async fn withdraw_unstarted_jobs(attempt: &Attempt<'_>, previous: &Previous) -> Result<()> {
+    if !attempt.has_retired_old {
+        return Ok(());
+    }
+
+    let mut jobs = attempt.service().containers_of_project().await?;
+    jobs.retain(|job| {
+        let is_created = job.is_replica() && !job.has_started() && !job.is_in(&attempt.seen.containers);
+        let has_volumes = attempt.service().project.anonymous_volumes(job).next().is_some();
+        is_created && runs_once(attempt.plan, job.service()) && !has_volumes
+    });
+    dependencies::withdraw_jobs(attempt.service(), &jobs, Some(previous)).await
 }
 
 /// They await the health of a service that may still become ready.

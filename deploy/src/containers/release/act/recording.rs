@@ -9,6 +9,7 @@ use super::attempt::Attempt;
 use super::judging::{checks, crashes, visitors};
 use crate::containers::container::{Container, short_id};
 use crate::containers::release::docker::service::{Service, names};
+use crate::containers::release::plan::role::Role;
 use crate::containers::release::plan::{Bookkeeping, WayBack};
 use crate::containers::release::project::definition::Order;
 use crate::containers::release::records::images::{self, Saved};
@@ -112,8 +113,15 @@ async fn describe_way_back(
     let service = attempt.service();
     let order = plan.change.order;
     let lasting = plan.companions.lasting();
-    let all =
-        Vec::from_iter(lasting.iter().flat_map(|name| seen.of_service(name)).chain(attempt.old.clone()));
+    let jobs = plan.parts.iter().filter(|(_, part)| part.changes && part.role == Role::Job);
+    let jobs = Vec::from_iter(jobs.map(|(name, _)| name).filter(|_| !attempt.is_rollback()));
+    let all = Vec::from_iter(
+        lasting
+            .iter()
+            .chain(jobs.iter().copied())
+            .flat_map(|name| seen.of_service(name))
+            .chain(attempt.old.clone()),
+    );
     let mut recorder = Recorder {
         seen,
         order,
@@ -130,9 +138,13 @@ async fn describe_way_back(
         (WayBack::Recorded { .. }, Some(earlier)) => earlier.clone(),
         (WayBack::Containers { version, names, have_nodes }, _) => {
             let containers = seen.named(names);
-            let Some(previous) = recorder.record(service, &containers, version.clone()).await else {
+            let Some(mut previous) = recorder.record(service, &containers, version.clone()).await else {
                 return Ok(None);
             };
+            for name in jobs {
+                let record = recorder.record_job(&service.other(name), &containers[0], version).await?;
+                previous.jobs.extend(record.map(|record| (name.clone(), record)));
+            }
             let (findings, traffic) = match overtaken.filter(|overtaken| overtaken.findings.is_some()) {
                 // The version that serves has never passed, so its failures must not excuse those of the next one.
                 Some(overtaken) => (overtaken.findings.clone(), overtaken.traffic.clone()),
@@ -249,6 +261,25 @@ impl Recorder<'_> {
             record.was_crashing = is_excused(companion, &record.containers()?, overtaken).await;
         }
         Ok(record)
+    }
+
+    /// Returns `None` unless the job has the code of the `server`. It may be that of a release that has failed.
+    async fn record_job(
+        &mut self,
+        job: &Service<'_>,
+        server: &Container,
+        version: &ServiceVersion,
+    ) -> Result<Option<Previous>> {
+        let containers = self.seen.of_service(job.name);
+        let Some(first) = containers.first().filter(|_| job.copied_file().is_none()) else { return Ok(None) };
+        if first.image != server.image {
+            // Compose builds an image for each service.
+            let images = job.host.images(&[first.image.clone(), server.image.clone()].into()).await?;
+            if !matches!(&images[..], [one, other] if one.root_fs.layers == other.root_fs.layers) {
+                return Ok(None);
+            }
+        }
+        Ok(self.record(job, &containers, version.clone()).await)
     }
 
     /// Returns the id of an image from which the container can be created again.

@@ -138,11 +138,13 @@ async fn perform(attempt: &mut Attempt<'_>, step: &Step) -> Result<Option<Failur
         Step::StopOld => attempt.stop_old(&attempt.old).await?,
         Step::StopCompanions(names) => attempt.stop_old_companions(names).await?,
 
-        Step::StartDependency(need) => return dependencies::start(attempt, need).await,
-        Step::AwaitDependency(need) => {
-            pause::before_wait(attempt).await;
-            return dependencies::await_condition(attempt, need).await;
+        Step::StartDependency(need) => {
+            if attempt.plan.created().any(|name| *name == need.name) {
+                pause::prepare(attempt).await;
+            }
+            return dependencies::start(attempt, need).await;
         }
+        Step::AwaitDependency(need) => return dependencies::await_condition(attempt, need).await,
         Step::RestoreDependencies(names) => {
             companions::restore_dependencies(service, names, attempt.target.as_ref()).await?;
         }
@@ -226,7 +228,7 @@ async fn start_containers(attempt: &mut Attempt<'_>) -> Result<()> {
 }
 
 async fn await_ready(attempt: &mut Attempt<'_>) -> Result<Option<Failure>> {
-    pause::before_wait(attempt).await;
+    pause::prepare(attempt).await;
     if let Some(failure) = attempt.startup().until_ready(Duration::ZERO).await? {
         return Ok(Some(failure));
     }

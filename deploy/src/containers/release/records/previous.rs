@@ -49,6 +49,9 @@ pub(crate) struct Previous {
     /// The exited services that the release has started again. They do not go back. Since release 0.10.
     #[serde(default)]
     pub(crate) one_shots: Vec<String>,
+    /// The jobs that have run with this version's code. Since release 0.13.
+    #[serde(default)]
+    pub(crate) jobs: BTreeMap<String, Previous>,
 }
 
 impl Previous {
@@ -67,6 +70,7 @@ impl Previous {
             was_crashing: false,
             companions: BTreeMap::new(),
             one_shots: Vec::new(),
+            jobs: BTreeMap::new(),
         }
     }
 
