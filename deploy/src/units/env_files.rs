@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::environment::{self, Variable};
-use crate::Result;
+use crate::{CommandError, Result};
 
 /// A script may pass another temporary file each time. The oldest are forgotten.
 const FILES_MAX: usize = 32;
@@ -93,6 +93,9 @@ impl EnvFiles {
         directory: &Path,
         scope: Scope,
     ) -> Result<Reading> {
+        if scope == Scope::All {
+            self.forget_other_streams(named, directory);
+        }
         let is_read = |file: &EnvFile| file.can_be_read_again() || named.contains(&file.path);
         let known = self.0.iter().filter(|file| scope == Scope::All && is_read(file));
         let earlier: BTreeMap<_, _> = known.flat_map(|file| file.digests.clone()).collect();
@@ -130,6 +133,22 @@ impl EnvFiles {
         Ok(reading)
     }
 
+    /// A shell numbers its pipes by position, so a path means the same one only among the same pipes.
+    fn forget_other_streams(&mut self, named: &[PathBuf], directory: &Path) {
+        let streams =
+            BTreeSet::from_iter(named.iter().filter(|path| lasting_path(path, directory).is_none()));
+        let known = BTreeSet::from_iter(self.0.iter().filter(|file| file.is_stream).map(|file| &file.path));
+        if !streams.is_empty() && streams != known {
+            self.0.retain(|file| !file.is_stream);
+        }
+    }
+
+    /// Returns the variables that have their values from files that are gone.
+    pub(super) fn orphans(&self) -> Vec<String> {
+        let gone = self.0.iter().filter(|file| !file.is_stream && !file.can_be_read_again());
+        gone.flat_map(|file| file.supplied.clone()).collect()
+    }
+
     /// Reads the named files, and puts them among the remembered ones. For a new version, these keep their order if the flags allow it.
     fn sources(
         &self,
@@ -144,7 +163,7 @@ impl EnvFiles {
 
         let mut last = 0;
         for given in named {
-            let lines = Some(environment::read(given)?);
+            let lines = environment::read(given)?;
             let lasting = lasting_path(given, directory);
             let is_stream = lasting.is_none();
             let path = lasting.unwrap_or_else(|| given.clone());
@@ -155,10 +174,16 @@ impl EnvFiles {
             let known = sources.iter().position(|other| is_lasting && other.record.is_same(&record));
             if let Some(index) = known {
                 let EnvFile { digests, supplied, .. } = sources.remove(index).record;
+                if is_stream && lines.is_empty() && !digests.is_empty() {
+                    return Err(CommandError::Usage(format!(
+                        "--env-file {} is empty, so the command that writes it may have failed; to remove its variables, use --unset",
+                        given.display()
+                    )));
+                }
                 record = EnvFile { digests, supplied, ..record };
             }
             last = known.filter(|index| scope == Scope::All && *index >= last).unwrap_or(sources.len());
-            sources.insert(last, Source { record, lines, is_lasting });
+            sources.insert(last, Source { record, lines: Some(lines), is_lasting });
         }
         Ok(sources)
     }

@@ -71,6 +71,15 @@ impl VariableFlags {
             }
         }
         definition.variables = environment::merge(std::mem::take(&mut definition.variables));
+
+        // A script that writes a temporary file each time may expect a missing line to remove its variable.
+        let orphans = definition.invocation.env_files.orphans();
+        if scope == Scope::All && !named.is_empty() && !orphans.is_empty() {
+            say(&format!(
+                "keeping {} of an --env-file that is gone; to remove one, use --unset",
+                orphans.join(", ")
+            ));
+        }
         Ok(())
     }
 }

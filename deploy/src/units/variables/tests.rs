@@ -86,6 +86,16 @@ fn a_descriptor_is_the_same_file_for_each_deployment_that_names_it() {
 }
 
 #[test]
+fn neither_an_omitted_nor_an_empty_descriptor_removes_variables() {
+    let tree = TestTree::new(&[]);
+    let mut definition = Definition::example("/srv".as_ref());
+    let mut run = |steps: &str| run(&tree, &mut definition, &steps.replace("FD", "/proc/self/root@"));
+    run("a: MODE=1; b: KEY=1; deploy --env-file FD/a --env-file FD/b").unwrap();
+    assert_eq!(run("a: KEY=2; deploy --env-file FD/a").unwrap(), "KEY=2 MODE=1");
+    assert!(matches!(run("a: #none; deploy --env-file FD/a"), Err(CommandError::Usage(_))));
+}
+
+#[test]
 fn a_later_file_overrides_an_earlier_one() {
     for (steps, expected) in [
         ("a: KEY=2; deploy", "KEY=b"),
