@@ -1,6 +1,7 @@
 //! Confines tower-http to the visible regular files of one directory.
 
 use std::fs::{self, File, Metadata};
+use std::future::{Ready, ready};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -8,10 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures_util::future::BoxFuture;
 use nix::libc::{ELOOP, ENAMETOOLONG, ENOTDIR, O_PATH};
-use tokio::task::spawn_blocking;
-use tower_http::services::fs::{Backend, TokioBackend};
+use tower_http::services::fs::Backend;
 
 use super::file::{ServedFile, ServedMetadata};
 
@@ -25,8 +24,7 @@ impl Root {
     /// Returns a handle without read access for a relative path. The handle is checked, not the path, so replacing a symbolic
     /// link in between has no effect, and no device or pipe is ever opened.
     pub(super) fn locate(&self, path: &Path) -> io::Result<(File, Metadata)> {
-        let opened = File::options().read(true).custom_flags(O_PATH).open(self.0.join(path));
-        let handle = opened.map_err(|error| match error.raw_os_error() {
+        let handle = open_handle(&self.0.join(path)).map_err(|error| match error.raw_os_error() {
             // Without a code, the path has a NUL byte.
             None | Some(ELOOP | ENAMETOOLONG | ENOTDIR) => ErrorKind::NotFound.into(),
             Some(_) => error,
@@ -34,7 +32,9 @@ impl Root {
         let metadata = handle.metadata()?;
 
         let resolved = fs::read_link(path_of(&handle))?;
-        let is_inside = resolved.strip_prefix(self.0.canonicalize()?).is_ok_and(|rest| !is_hidden(rest));
+        // Unlike `canonicalize`, this takes no system call for each part of the path.
+        let root = fs::read_link(path_of(&open_handle(&self.0)?))?;
+        let is_inside = resolved.strip_prefix(root).is_ok_and(|rest| !is_hidden(rest));
         if is_inside && (metadata.is_file() || metadata.is_dir()) {
             Ok((handle, metadata))
         } else {
@@ -80,24 +80,25 @@ impl Lookup {
 impl Backend for Lookup {
     type File = ServedFile;
     type Metadata = ServedMetadata;
-    type OpenFuture = BoxFuture<'static, io::Result<ServedFile>>;
-    type MetadataFuture = BoxFuture<'static, io::Result<ServedMetadata>>;
+    type OpenFuture = Ready<io::Result<ServedFile>>;
+    type MetadataFuture = Ready<io::Result<ServedMetadata>>;
 
     fn open(&self, path: PathBuf) -> Self::OpenFuture {
-        let lookup = self.clone();
-        Box::pin(async move {
-            let (handle, metadata) = spawn_blocking(move || lookup.locate(&path)).await??;
+        ready(self.locate(&path).and_then(|(handle, metadata)| {
             if metadata.is_dir() {
                 return Err(ErrorKind::NotFound.into());
             }
-            TokioBackend.open(path_of(&handle)).await.map(ServedFile)
-        })
+            Ok(ServedFile::new(File::open(path_of(&handle))?, metadata))
+        }))
     }
 
     fn metadata(&self, path: PathBuf) -> Self::MetadataFuture {
-        let lookup = self.clone();
-        Box::pin(async move { Ok(ServedMetadata(spawn_blocking(move || lookup.locate(&path)).await??.1)) })
+        ready(self.locate(&path).map(|(_, metadata)| ServedMetadata(metadata)))
     }
+}
+
+fn open_handle(path: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags(O_PATH).open(path)
 }
 
 fn inode(path: impl AsRef<Path>) -> Option<(u64, u64)> {
