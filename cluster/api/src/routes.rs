@@ -18,7 +18,7 @@ use crate::dashboard;
 use crate::endpoint::openapi::Document;
 use crate::endpoint::{Endpoint, Ignored, from_handler, get, post, undocumented};
 use crate::error::HttpError;
-use crate::handlers::{backup, ca, email, heartbeat, probe, sync, watch};
+use crate::handlers::{backup, batch, ca, email, heartbeat, probe, sync, watch};
 use crate::operations::{
     self, Authorized, audit, certificate, cluster, config, containers, crash, gateway, heard, inventory,
     invitation, namespace, node, resource, role, rollout, split, tls, token, webhook,
@@ -76,7 +76,7 @@ fn api_endpoints() -> Vec<Endpoint> {
         post(path::MEMBER_REMOVE, Write, cluster::remove_member, "Remove a member"),
         post(path::MEMBER_REPLACE, Write, cluster::replace_member, "Replace a member that lost its data"),
         get(path::RESOURCE_LIST, Read, resource::list, "List resources"),
-        post(path::RESOURCE_BATCH, Write, resource::batch, "Put and delete resources atomically"),
+        post(path::RESOURCE_BATCH, Write, batch::write, "Put and delete resources atomically"),
         get(path::TLS_CA, Probe, ca::download, "Download the CA certificates"),
         get(path::TLS_STATUS, Read, tls::status, "Get the pins, the TLS mode and plaintext clients"),
         post(path::TLS_REQUIRE, Write, tls::require, "Reject plaintext clients"),

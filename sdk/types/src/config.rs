@@ -1,10 +1,12 @@
 //! The configuration store: entries with a key and a typed value.
 
+use std::borrow::Cow;
 use std::str::FromStr;
 use std::sync::Arc;
 
 use derive_more::Display;
 use schemars::JsonSchema;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -80,21 +82,7 @@ impl ConfigValue {
     /// The value does not fit the type, is larger than [`CONFIG_VALUE_MAX_BYTES`] as JSON, or is nested deeper than
     /// [`CONFIG_VALUE_MAX_DEPTH`].
     pub fn new(value_type: ValueType, value: &Value) -> Result<Self, Invalid> {
-        let converted = match (value_type, value) {
-            (ValueType::Json, _) | (ValueType::Str, Value::String(_)) | (ValueType::Bool, Value::Bool(_)) => {
-                Some(value.clone())
-            }
-            (ValueType::Str, Value::Number(_) | Value::Bool(_)) => Some(value.to_string().into()),
-            (ValueType::Int, Value::Number(number)) => number.as_i64().map(Value::from),
-            (ValueType::Int, Value::String(text)) => parse::integer::<i64>(text).map(Value::from),
-            (ValueType::Float, Value::Number(number)) => number.as_f64().map(Value::from),
-            (ValueType::Float, Value::String(text)) => {
-                parse::trim(text).parse::<f64>().ok().filter(|number| number.is_finite()).map(Value::from)
-            }
-            (ValueType::Bool, Value::String(text)) => parse::boolean(text).ok().map(Value::from),
-            _ => None,
-        };
-        let Some(converted) = converted else {
+        let Some(converted) = convert(value_type, value) else {
             return Err(Invalid(format!(
                 "a value of the type {value_type} is {}, not {}",
                 value_type.values(),
@@ -138,7 +126,7 @@ impl TryFrom<(ValueType, String)> for ConfigValue {
     type Error = Invalid;
 
     fn try_from((value_type, json): (ValueType, String)) -> Result<Self, Invalid> {
-        serde_json::from_str::<Value>(&json).map_err(|error| Invalid(error.to_string()))?;
+        serde_json::from_str::<IgnoredAny>(&json).map_err(|error| Invalid(error.to_string()))?;
         Ok(Self { value_type, json: json.into() })
     }
 }
@@ -150,6 +138,25 @@ impl From<ConfigValue> for (ValueType, String) {
 }
 
 /// Returns the beginning of a value for an error message.
+/// Returns `None` if the value does not fit the type.
+fn convert(value_type: ValueType, value: &Value) -> Option<Cow<'_, Value>> {
+    let converted = match (value_type, value) {
+        (ValueType::Json, _) | (ValueType::Str, Value::String(_)) | (ValueType::Bool, Value::Bool(_)) => {
+            return Some(Cow::Borrowed(value));
+        }
+        (ValueType::Str, Value::Number(_) | Value::Bool(_)) => Some(value.to_string().into()),
+        (ValueType::Int, Value::Number(number)) => number.as_i64().map(Value::from),
+        (ValueType::Int, Value::String(text)) => parse::integer::<i64>(text).map(Value::from),
+        (ValueType::Float, Value::Number(number)) => number.as_f64().map(Value::from),
+        (ValueType::Float, Value::String(text)) => {
+            parse::trim(text).parse::<f64>().ok().filter(|number| number.is_finite()).map(Value::from)
+        }
+        (ValueType::Bool, Value::String(text)) => parse::boolean(text).ok().map(Value::from),
+        _ => None,
+    };
+    converted.map(Cow::Owned)
+}
+
 fn excerpt(value: &Value) -> String {
     const EXCERPT_MAX_CHARS: usize = 40;
     let text = value.to_string();

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Reason;
+use crate::text::shorten;
 
 /// The reason of an error, for programs. In JSON in snake case: `"node_not_found"`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
@@ -119,16 +120,26 @@ pub struct ApiError {
     pub data: (),
 }
 
+/// An error may quote its input, and the path of a field has the client's keys.
+const MESSAGE_MAX_BYTES: usize = 1_500;
+const FIELD_MAX_BYTES: usize = 200;
+
 impl ApiError {
     /// Returns an error that is not about a single field.
     pub fn new(error: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code: error.status(), error, message: message.into(), field: None, data: () }
+        Self {
+            code: error.status(),
+            error,
+            message: shorten(message.into(), MESSAGE_MAX_BYTES),
+            field: None,
+            data: (),
+        }
     }
 
     /// Returns an `invalid_argument` error about `field`, which is put before the message. An empty `field` means the
     /// whole body.
     pub fn invalid(field: impl Into<String>, message: impl fmt::Display) -> Self {
-        let field = field.into();
+        let field = shorten(field.into(), FIELD_MAX_BYTES);
         let message = if field.is_empty() { message.to_string() } else { format!("{field}: {message}") };
         Self { field: Some(field), ..Self::new(ErrorCode::InvalidArgument, message) }
     }

@@ -24,6 +24,10 @@ pub const TTL_SECONDS_MIN: u32 = 1;
 pub const TTL_SECONDS_MAX: u32 = 86_400;
 /// Size of a request's body in bytes.
 pub const BODY_MAX_BYTES: usize = 1 << 20;
+/// Number of objects in a JSON body, or in each write of a batch. Parsed, they take about 22 MB.
+pub const JSON_MAX_OBJECTS: usize = 35_000;
+/// Number of values there, including objects and lists.
+pub const JSON_MAX_VALUES: usize = 150_000;
 /// Number of nodes in one batch of heartbeats.
 pub const HEARTBEAT_BATCH_MAX_NODES: usize = 5_000;
 /// Longest time that a request may ask a member to wait, in milliseconds (five minutes).

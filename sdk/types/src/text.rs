@@ -36,6 +36,16 @@ pub fn bytes(count: u64) -> String {
     format!("{size:.1} {}", UNITS[unit])
 }
 
+/// Replaces the middle of a long text by an ellipsis. The end of a message often says what to do.
+pub fn shorten(text: String, max_bytes: usize) -> String {
+    if text.len() <= max_bytes {
+        return text;
+    }
+    let head = text.floor_char_boundary(max_bytes / 2);
+    let tail = text.ceil_char_boundary(text.len() - max_bytes / 2);
+    format!("{}…{}", &text[..head], &text[tail..])
+}
+
 /// Quotes a word for a POSIX shell, if it needs quotes.
 pub fn shell_word(word: &str) -> String {
     let is_plain = |char: char| char.is_ascii_alphanumeric() || "-_./:=,@%+".contains(char);
@@ -57,6 +67,12 @@ mod tests {
                 .output();
             assert_eq!(String::from_utf8(output.unwrap().stdout).unwrap(), word);
         }
+    }
+
+    #[test]
+    fn a_long_text_keeps_both_ends() {
+        assert_eq!(shorten("键值键值".to_owned(), 12), "键值键值");
+        assert_eq!(shorten("键值键值".to_owned(), 11), "键…值");
     }
 
     #[test]

@@ -22,7 +22,9 @@ const POLLS_MAX: usize = 20_000;
 const WATCH_STREAMS_MAX: usize = 20_000;
 /// Memory for the bodies of requests that are not answered yet.
 const BODIES_MAX_BYTES: usize = 256 << 20;
-/// The same for adapters. It is separate because their token may be in the body, so that anyone can use it up.
+/// Large bodies of one token that are parsed concurrently. Each may take 60 MB meanwhile.
+const PARSES_MAX: usize = 2;
+/// As [`BODIES_MAX_BYTES`], for adapters. It is separate because their token may be in the body, so that anyone can use it up.
 const ADAPTER_BODIES_MAX_BYTES: usize = 64 << 20;
 /// Heartbeats and health checks are smaller than this, and work even then.
 const ADAPTER_BODY_ALLOWANCE_BYTES: usize = 4 << 10;
@@ -51,6 +53,7 @@ pub(crate) struct RequestLimits {
     heartbeat_nodes: Arc<Quota>,
     proposals: Turns<Option<TokenHash>>,
     config_writes: Turns<Option<TokenHash>>,
+    parses: Turns<Option<TokenHash>>,
     backups: Turns<()>,
 }
 
@@ -69,6 +72,7 @@ impl RequestLimits {
             heartbeat_nodes: Quota::new(SCOPED_HEARTBEAT_NODES_MAX),
             proposals: Turns::new(SCOPED_PROPOSALS_MAX),
             config_writes: Turns::new(1),
+            parses: Turns::new(PARSES_MAX),
             backups: Turns::new(DOWNLOADS_MAX),
         }
     }
@@ -115,6 +119,11 @@ impl RequestLimits {
     /// Waits for the token's other writes of the configuration.
     pub(crate) async fn config_turn(&self, caller: &Caller) -> Turn {
         self.config_writes.take(caller.token_hash()).await
+    }
+
+    /// Waits while too many large bodies of the token are being parsed.
+    pub(crate) async fn parse_turn(&self, caller: &Caller) -> Turn {
+        self.parses.take(caller.token_hash()).await
     }
 
     /// Waits while too many backups are being sent. Each occupies a thread of the read pool.

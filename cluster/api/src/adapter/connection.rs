@@ -17,9 +17,6 @@ use crate::admission::{body, host, plaintext, rejection};
 use crate::api::Api;
 use crate::error::HttpError;
 
-/// A larger body is parsed in the read pool. It may list thousands of keys to watch, and is no heartbeat.
-const UNPOOLED_BODY_MAX_BYTES: usize = 64 << 10;
-
 #[derive(Clone)]
 pub struct Connection {
     api: Api,
@@ -137,7 +134,8 @@ impl Connection {
     pub async fn receive(&self, body: Body) -> Result<(Bytes, BodyMemory)> {
         let mut reservation = self.api.limits.reserve_adapter_body();
         let bytes = body::read_in_time(body, BODY_MAX_BYTES, &mut reservation).await?;
-        if bytes.len() > UNPOOLED_BODY_MAX_BYTES {
+        // It may list thousands of keys to watch, and is no heartbeat.
+        if bytes.len() > body::SMALL_BODY_MAX_BYTES {
             read_pool::enter().await;
         }
         Ok((bytes.into(), BodyMemory { _reservation: reservation }))

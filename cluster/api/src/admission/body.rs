@@ -14,6 +14,8 @@ use crate::access::Reservation;
 use crate::error::HttpError;
 
 const BODY_READ_MAX: Duration = Duration::from_secs(10);
+/// A larger body is not parsed on the main runtime.
+pub(crate) const SMALL_BODY_MAX_BYTES: usize = 64 << 10;
 
 /// Returns the size limit of an endpoint. All routes must fit into one batch, which only admins can send.
 pub(super) fn max_bytes(path: &str) -> usize {

@@ -1,9 +1,12 @@
 //! How the request of an operation is read from HTTP.
 
+use axum::body::Bytes;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, Uri};
+use kenger_cluster::turns::Turn;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
+use tokio::sync::oneshot;
 
 use super::describe::Description;
 use crate::access::Client;
@@ -11,7 +14,7 @@ use crate::error::HttpError;
 use crate::wire::{json, query};
 
 /// The part of a request that has the input. It is a type, so that each input compiles only the parser that it needs.
-pub(crate) trait Source {
+pub(crate) trait Source: 'static {
     const METHOD: Method;
 
     fn parse<T: DeserializeOwned>(head: &Parts, body: &[u8]) -> Result<T, HttpError>;
@@ -42,6 +45,25 @@ pub(crate) trait Input: Sized + Send + 'static {
     fn parse<S: Source>(head: &Parts, body: &[u8]) -> Result<Self, HttpError>;
 
     fn describe(description: &mut Description<'_>);
+}
+
+/// Parses in a blocking thread. The main runtime must stay free, and in the read pool, reads would delay a batch of heartbeats.
+pub(super) async fn parse_large<S: Source, I: Input>(
+    turn: Turn,
+    head: &Parts,
+    body: &Bytes,
+) -> Result<I, HttpError> {
+    let head = head.clone();
+    let body = body.clone();
+    let (sender, parsed) = oneshot::channel();
+
+    // Boxed, so that a task is not compiled for each input.
+    let parse: Box<dyn FnOnce() + Send> = Box::new(move || {
+        let _turn = turn;
+        let _ = sender.send(I::parse::<S>(&head, &body));
+    });
+    tokio::task::spawn_blocking(parse);
+    parsed.await.map_err(|_| HttpError::internal())?
 }
 
 /// The JSON body of a `POST`, or the query string of a `GET`.

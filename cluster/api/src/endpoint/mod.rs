@@ -18,6 +18,7 @@ use futures_util::FutureExt;
 
 use crate::access::{Access, RequestKind};
 use crate::admission::Serve;
+use crate::admission::body::SMALL_BODY_MAX_BYTES;
 use crate::api::Api;
 use crate::operations::role::Requirement;
 use crate::operations::{Authorized, Result};
@@ -101,7 +102,11 @@ fn documented<S: Source, R: Requirement, I: Input, O: Reply>(
     let serve: Serve = Arc::new(move |api, caller, head, body| {
         Box::pin(async move {
             let caller = Authorized::new(caller)?;
-            let input = I::parse::<S>(head, body)?;
+            let input = if body.len() > SMALL_BODY_MAX_BYTES {
+                input::parse_large::<S, I>(api.limits.parse_turn(&caller).await, head, body).await?
+            } else {
+                I::parse::<S>(head, body)?
+            };
             Ok(operation.run(api, &caller, input).await?.render())
         })
     });

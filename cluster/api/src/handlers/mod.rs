@@ -1,6 +1,7 @@
 //! The HTTP side of the few endpoints that are more than JSON in and JSON out: streams, files, conditional requests.
 
 pub(crate) mod backup;
+pub(crate) mod batch;
 pub(crate) mod ca;
 mod config;
 pub(crate) mod email;

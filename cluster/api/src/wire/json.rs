@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use kenger_types::parse::{check_integers, decode, lenient};
+use kenger_types::parse::{check_integers, check_json_item_sizes, check_json_size, decode, lenient};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -10,16 +10,30 @@ use crate::error::HttpError;
 
 type PathError = serde_path_to_error::Error<serde_json::Error>;
 
+/// The writes of a batch are the items of lists in an object.
+const WRITE_DEPTH: usize = 2;
+
 /// Parses a JSON object.
 pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, HttpError> {
+    parse_items(bytes, 0)
+}
+
+/// As [`parse`], but limits the size of each write instead of the whole. `T` must keep no write as a tree.
+pub(crate) fn parse_batch<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, HttpError> {
+    parse_items(bytes, WRITE_DEPTH)
+}
+
+fn parse_items<T: DeserializeOwned>(bytes: &[u8], item_depth: usize) -> Result<T, HttpError> {
     let text = object_text(bytes)?;
+    check_json_item_sizes(&text, item_depth).map_err(|error| HttpError::invalid("", error))?;
+
     let parsed = parse_strictly(&text).or_else(|error| parse_leniently(&text, error))?;
     check_integers(&text).map_err(|error| HttpError::invalid("", error))?;
     Ok(parsed)
 }
 
 /// As [`parse`], but saves an allocation for each key of a valid body. That compiles one more parser of `T`, which must not
-/// have a field for any JSON value: a huge integer in it would be rounded.
+/// have a field for any JSON value, or a list of objects without required fields: neither integers nor the size are checked.
 pub(crate) fn parse_fast<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, HttpError> {
     serde_json::from_str(&object_text(bytes)?).or_else(|_| parse(bytes))
 }
@@ -52,6 +66,8 @@ fn parse_leniently<T: DeserializeOwned>(text: &str, first: HttpError) -> Result<
 }
 
 fn value_with_unique_keys(text: &str) -> Option<Value> {
+    // A batch may be too large for one tree.
+    check_json_size(text).ok()?;
     let value: Value = serde_json::from_str(text).ok()?;
     // Of a repeated key, `Value` keeps only one entry, and so one colon.
     let has_repeated_key = text.matches(':').count() > value.to_string().matches(':').count();

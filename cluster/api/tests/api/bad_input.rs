@@ -308,3 +308,39 @@ async fn invalid_http_gets_an_error_status_and_ends_its_connection() {
     assert!(matches!(response.split(' ').nth(1), Some("414" | "431")), "{response}");
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn json_that_would_take_much_memory_is_rejected_before_it_is_parsed() {
+    let server = one(Options::default()).await;
+    let objects = |count| format!("[{}]", vec![r#"{"a":0}"#; count].join(","));
+    let value = |count| format!(r#"{{"key":"k","value_type":"json","value":{}}}"#, objects(count));
+    let policy =
+        format!(r#"{{"put":[{{"kind":"policy","name":"a","spec":{{"a":{}}}}}]}}"#, objects(1_000_000));
+    let node = format!(r#"{{"ns":"a","host":"h","port":1,"metadata":{}}}"#, objects(130_000));
+    for (path, body) in
+        [("/api/resource/batch", policy), (REGISTER, node), ("/api/config/add", value(130_000))]
+    {
+        let rejected = raw(&server, path, body).await;
+        assert!(rejected.text.contains("more than 35000 objects"), "{path}");
+    }
+
+    raw(&server, "/api/config/add", value(32_000)).await.data();
+    let policies = (0..10_000).map(|index| {
+        json!({"kind": "policy", "name": format!("n{index}"), "spec": {"timeouts": {}, "rollout": {}}})
+    });
+    let batch = json!({"put": Vec::from_iter(policies), "create_namespaces": true, "dry_run": true});
+    assert_eq!(server.post("/api/resource/batch", batch).await.data()["resources"][9_999]["name"], "n9999");
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_error_quotes_only_a_short_part_of_its_input() {
+    let server = one(Options::default()).await;
+    let long = "键".repeat(100_000);
+    for body in [json!({"port": long}), json!({&long: 1}), json!({"metadata": {&long: 1}})] {
+        let rejected = server.post(REGISTER, body).await;
+        assert_eq!(rejected.error(), "invalid_argument");
+        assert!(rejected.text.len() < 2_000, "{}", rejected.field());
+    }
+    server.stop().await;
+}

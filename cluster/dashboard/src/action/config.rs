@@ -38,6 +38,7 @@ impl Draft {
         let value_type = self.value_type.parse()?;
         let value = match value_type {
             ValueType::Json => {
+                kenger_types::parse::check_json_size(&self.text)?;
                 serde_json::from_str(&self.text).map_err(|error| Invalid(format!("JSON: {error}")))?
             }
             _ => Value::from(self.text.as_str()),

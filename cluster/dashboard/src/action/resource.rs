@@ -164,6 +164,12 @@ fn revision(current: Option<&Resource>) -> Revision {
 }
 
 fn parse_toml(text: &str) -> Result<Value, String> {
+    /// Leaves room for spaces and comments. Parsing takes up to 100 times as much.
+    const TOML_MAX_BYTES: usize = 4 * kenger_types::limits::RESOURCE_SPEC_MAX_BYTES;
+
+    if text.len() > TOML_MAX_BYTES {
+        return Err(format!("the text must have at most {TOML_MAX_BYTES} bytes, not {}", text.len()));
+    }
     toml::from_str(text).map_err(|error: toml::de::Error| {
         parse::syntax_error(text, error.span().unwrap_or_default().start, error.message()).to_string()
     })

@@ -34,7 +34,7 @@ pub fn check_integers(json: &str) -> Result<(), Invalid> {
 }
 
 /// Skips the content of a string and its closing quote.
-fn after_string(text: &str) -> &str {
+pub(super) fn after_string(text: &str) -> &str {
     let mut is_escaped = false;
     let end = text.bytes().position(|byte| {
         let is_end = byte == b'"' && !is_escaped;

@@ -17,6 +17,7 @@ mod duration;
 mod file;
 mod integers;
 mod json;
+mod json_size;
 mod lenient;
 mod list;
 mod scalar;
@@ -30,6 +31,7 @@ pub use file::{
 };
 pub use integers::check_integers;
 pub(crate) use json::{json_scalar, json_string, unquoted};
+pub use json_size::{check_json_item_sizes, check_json_size};
 pub use lenient::lenient;
 pub use list::{items, list, pairs};
 pub use scalar::{boolean, integer, is_keyword, keyword, size, trim};

@@ -191,6 +191,11 @@ impl KeyPrefix {
     /// Matches every key.
     pub const ALL: Self = Self(String::new());
 
+    /// Returns the start of the keys, without `*`.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
     /// Returns true if the key starts with this prefix. No prefix covers `api_tokens`, which holds admin tokens.
     pub fn covers(&self, key: &str) -> bool {
         key.starts_with(&self.0) && key != API_TOKENS

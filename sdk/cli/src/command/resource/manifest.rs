@@ -32,7 +32,7 @@ pub(super) fn render(resources: &[Resource]) -> Result<String, toml::ser::Error>
 struct JsonEntry {
     kind: String,
     name: String,
-    spec: serde_json::Value,
+    spec: Spec,
 }
 
 pub(super) fn parse(text: &str) -> Result<Manifest, Invalid> {
@@ -43,10 +43,11 @@ pub(super) fn parse(text: &str) -> Result<Manifest, Invalid> {
         return parse_toml(text);
     }
 
+    parse::check_json_item_sizes(text, 1)?;
     let entries: Vec<JsonEntry> = serde_json::from_str(text).map_err(|error| Invalid(error.to_string()))?;
     let mut manifest = Manifest::new();
     for JsonEntry { kind, name, spec } in entries {
-        insert(&mut manifest, &kind, &name, Ok(spec))?;
+        insert(&mut manifest, &kind, &name, Ok(spec.value()))?;
     }
     Ok(manifest)
 }
