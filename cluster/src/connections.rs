@@ -80,7 +80,7 @@ impl ConnectionLimit {
             idle.select_nth_unstable_by_key(count, |activity| activity.rank());
             idle.truncate(count);
         }
-        idle.iter().for_each(|activity| activity.closing.cancel());
+        idle.iter().for_each(|activity| activity.close());
         let closed = idle.len();
         drop(open);
         let Shared { of, max, .. } = &*self.0;
@@ -158,7 +158,17 @@ impl Activity {
         InUse(Arc::clone(self))
     }
 
-    /// Returns when the connection must be closed, because a new one needs its place.
+    /// Returns the time of the last [`touch`](Self::touch), to compare connections.
+    pub fn active_at_ms(&self) -> u64 {
+        self.active_at_ms.load(Ordering::Relaxed)
+    }
+
+    /// Ends the connection, even if it is in use.
+    pub fn close(&self) {
+        self.closing.cancel();
+    }
+
+    /// Returns when the connection must be closed, because another one needs its place or its memory.
     pub async fn closing(&self) {
         self.closing.cancelled().await;
     }
@@ -169,7 +179,7 @@ impl Activity {
 
     /// The lowest is closed first.
     fn rank(&self) -> (bool, u64) {
-        (self.is_known.load(Ordering::Relaxed), self.active_at_ms.load(Ordering::Relaxed))
+        (self.is_known.load(Ordering::Relaxed), self.active_at_ms())
     }
 }
 

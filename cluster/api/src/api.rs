@@ -21,6 +21,7 @@ use crate::renderings::Renderings;
 use crate::tls::{CertificateFiles, Tls};
 use crate::token::Token;
 use crate::wire::response;
+use crate::wire::unsent::{UNSENT_MAX_BYTES, Unsent};
 
 /// Default limit of open connections. The limit of open files may lower it.
 const CONNECTIONS_MAX: usize = 65_536;
@@ -86,6 +87,7 @@ pub struct Shared {
     pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) latest_figures: LatestFigures,
     pub(crate) renderings: Renderings,
+    pub(crate) unsent: Arc<Unsent>,
     /// Held from the check of a change of routes until it is applied, so that two changes at this member cannot open a path
     /// together. Changes at different members are not serialized.
     pub(crate) route_turn: Mutex<()>,
@@ -115,6 +117,7 @@ impl Api {
             authenticator,
             latest_figures,
             renderings: Renderings::default(),
+            unsent: Unsent::new(UNSENT_MAX_BYTES),
             route_turn: Mutex::default(),
             has_been_ready: AtomicBool::new(false),
         }))

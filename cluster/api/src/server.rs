@@ -272,6 +272,8 @@ fn connection(stream: BoxStream, client: Client, router: Router, api: Api) -> Bo
         // A client that still receives a long response is not idle.
         let activity = Arc::clone(&client.activity);
         let stream = InspectWriter::new(stream, move |_| activity.touch());
+        let reader = Arc::clone(&client.activity);
+        let unsent = Arc::clone(&api.unsent);
         let service = router.map_request(move |request: hyper::Request<Incoming>| {
             client.activity.touch();
             let mut request = request.map(Body::new);
@@ -280,7 +282,9 @@ fn connection(stream: BoxStream, client: Client, router: Router, api: Api) -> Bo
             dashboard::as_client_request(&mut request, api.member().cluster_id());
             request
         });
-        let service = service.map_response(|response: Response| response.map(leave_pool_after));
+        let service = service.map_response(move |response: Response| {
+            response.map(|body| leave_pool_after(body, &unsent, &reader))
+        });
         let service = TowerToHyperService::new(service);
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
