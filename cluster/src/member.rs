@@ -341,9 +341,9 @@ impl Member {
         self.parts().hub.subscribe(after, filter)
     }
 
-    /// Notifies after each change of the configuration or of a resource.
-    pub fn config_changes(&self) -> watch::Receiver<()> {
-        self.parts().hub.config_changes()
+    /// Notifies after each change of `api_tokens`, or of a resource that is not public, such as a token.
+    pub fn access_changes(&self) -> watch::Receiver<()> {
+        self.parts().hub.access_changes()
     }
 
     /// Takes the next step of a change of the membership, on this member or on the leader. Call it until the step is

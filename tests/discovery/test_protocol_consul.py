@@ -217,6 +217,31 @@ def test_the_agent_reports_health_by_status(cluster):
         assert (both.status, [it["AggregatedStatus"] for it in both.json]) == (code, [status, "passing"])
 
 
+def test_a_list_of_one_state_has_each_kind_of_failure(cluster):
+    client = Client(cluster.api, cluster.token("pc-state", "register", "--ns", "pc-state"))
+    host = new_host()
+    for port, status in enumerate(["passing", "warning", "critical", "passing", "passing", "passing"], 1):
+        client.register("pc-state", port, Address=host, Check={"TTL": "1h", "Status": status})
+    client.put("agent/service/maintenance/pc-state-4", enable="true")
+    cluster.ctl("node", "drain", "pc-state", f"{host}:5")
+    cluster.ctl("node", "weight", "pc-state", f"{host}:6", "0")
+
+    everything = client.get("health/state/any").json
+    assert client.get(f"health/node/{host}").json == everything
+    for status, count in [("passing", 5), ("warning", 1), ("critical", 4)]:
+        listed = client.get(f"health/state/{status}").json
+        assert (listed, len(listed)) == ([check for check in everything if check["Status"] == status], count)
+
+
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [("agent/service/register", {"Name": "a", "Checks": [{}] * 100_000}), ("agent/check/pass/a?" + "a&" * 2_000, None)],
+    ids=["objects", "parameters"],
+)
+def test_input_that_would_take_much_memory_is_rejected(cluster, path, body):
+    assert Client(cluster.api).put(path, body).status == 400
+
+
 def test_each_list_has_a_filter(cluster):
     client = Client(cluster.api, cluster.token("pc-filter", "register", "--ns", "pc-filter"))
     other = new_host()

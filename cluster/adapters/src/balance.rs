@@ -40,11 +40,11 @@ impl Neighbours {
         }
 
         // An operator's weight returns with a restarted node.
-        let is_set = |node: &&Arc<NodeRecord>| node.weight_override > Some(Weight::ZERO);
-        let known = || view.departed_nodes(namespace.id).filter(is_set).chain(view.nodes(namespace));
-        if known().any(|node| is_set(&node)) {
+        if view.has_operator_weights(namespace) {
+            let departed = view.departed_nodes(namespace.id).filter(|node| node.has_operator_weight());
+            let known = departed.chain(view.nodes(namespace));
             for node in
-                known().filter(|node| node.declared.opaque.is_some() && node.registered_weight > Weight::ZERO)
+                known.filter(|node| node.declared.opaque.is_some() && node.registered_weight > Weight::ZERO)
             {
                 let weight = node.registered_weight;
                 all.pinned.insert(scaled_weight(node).unwrap_or(weight.into()), weight);

@@ -70,7 +70,10 @@ pub(crate) fn publisher<'a>(
     }
 
     let all_contents = |test: &dyn Fn(Value) -> bool| {
-        [before, after].into_iter().flatten().all(|text| serde_json::from_str(text).is_ok_and(test))
+        [before, after]
+            .into_iter()
+            .flatten()
+            .all(|text| crate::http::json_value("", text.as_bytes()).is_ok_and(test))
     };
     match data_id.split(':').collect::<Vec<_>>()[..] {
         // The definition of an interface. Routing rules have similar names, but are YAML.

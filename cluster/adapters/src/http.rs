@@ -13,18 +13,26 @@ use kenger_types::{ApiError, ErrorCode, parse};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+const PARAMS_MAX: usize = 1_000;
+
 /// The parameters of a query string or a form.
 #[derive(Debug, Default)]
 pub(crate) struct Params(Vec<(String, String)>);
 
 impl Params {
-    pub(crate) fn of_query(head: &Parts) -> Self {
+    pub(crate) fn of_query(head: &Parts) -> Result<Self> {
         Self::default().with_form(head.uri.query().unwrap_or_default().as_bytes())
     }
 
-    pub(crate) fn with_form(mut self, form: &[u8]) -> Self {
-        self.0.extend(form_urlencoded::parse(form).into_owned());
-        self
+    pub(crate) fn with_form(mut self, form: &[u8]) -> Result<Self> {
+        self.0.extend(form_urlencoded::parse(form).into_owned().take(PARAMS_MAX + 1));
+        if self.0.len() > PARAMS_MAX {
+            return Err(ApiError::invalid(
+                "",
+                format!("a request must have at most {PARAMS_MAX} parameters"),
+            ));
+        }
+        Ok(self)
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {
@@ -79,6 +87,8 @@ pub(crate) fn json_value(field: &str, json: &[u8]) -> Result<Value> {
         }
     }
 
+    parse::check_json_size(&String::from_utf8_lossy(json))
+        .map_err(|error| ApiError::invalid(field, error))?;
     let mut value = serde_json::from_slice(json)
         .map_err(|error| ApiError::invalid(field, format!("invalid JSON: {error}")))?;
     remove_nulls(&mut value);
@@ -93,6 +103,12 @@ pub(crate) fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T> {
 
 pub(crate) fn json(value: &Value) -> Response {
     rendered_json(value.to_string().into())
+}
+
+/// Renders a list item by item. As one tree, 10,000 nodes would take 80 MB.
+pub(crate) fn json_list(items: impl IntoIterator<Item = Value>) -> String {
+    let items: Vec<_> = items.into_iter().map(|item| item.to_string()).collect();
+    format!("[{}]", items.join(","))
 }
 
 pub(crate) fn rendered_json(body: Bytes) -> Response {

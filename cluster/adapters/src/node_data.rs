@@ -181,6 +181,14 @@ impl NodeData {
         node.declared.opaque.as_ref().and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
     }
 
+    /// Returns false if the node is enabled and all of its checks pass, without parsing its data.
+    pub(crate) fn may_fail(node: &NodeRecord) -> bool {
+        node.declared.opaque.as_deref().is_some_and(|json| {
+            json.contains(r#""disabled":true"#)
+                || json.split(r#""status":"#).skip(1).any(|rest| !rest.starts_with(r#""passing""#))
+        })
+    }
+
     pub(crate) fn declared(&self) -> Declared {
         Declared {
             is_not_serving: self.rpc_only || self.lacks_port() || self.is_down(),

@@ -1,10 +1,11 @@
 //! Selects what a subscriber follows: namespaces and resources, or the configuration.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 use std::sync::Arc;
 
-use kenger_state::{NamespaceRecord, ResourceRecord, State};
-use kenger_types::resource::{Kind, KindName, Resource, Spec};
+use kenger_state::{ConfigRecord, NamespaceRecord, ResourceRecord, State};
+use kenger_types::resource::{Kind, KindName, PublicKind, Resource, ResourceKey, Scope, Spec};
 use kenger_types::route::{self, Route};
 use kenger_types::token::{KeyPrefix, ReadablePrefixes};
 use kenger_types::{ConfigKey, FeedDigest, NamespaceName, Revision};
@@ -16,8 +17,10 @@ pub struct FeedFilter {
     kinds: BTreeSet<KindName>,
     secrets: RouteSecrets,
     is_config: bool,
-    /// `None` selects the whole configuration.
+    /// The keys that the subscriber may read. `None` for the whole configuration.
     key_prefixes: Option<BTreeSet<KeyPrefix>>,
+    /// The starts of the selected keys. None of them starts with another.
+    key_ranges: BTreeSet<String>,
     needs_folded_splits: bool,
 }
 
@@ -69,12 +72,25 @@ impl FeedFilter {
 
     /// Selects the configuration, and no namespace.
     pub fn config() -> Self {
-        Self { is_config: true, ..Self::default() }
+        Self { is_config: true, key_ranges: [String::new()].into(), ..Self::default() }
     }
 
     /// Selects the configuration keys that these prefixes cover, and no namespace.
     pub fn config_keys(prefixes: impl IntoIterator<Item = KeyPrefix>) -> Self {
-        Self { key_prefixes: Some(prefixes.into_iter().collect()), ..Self::config() }
+        let prefixes: BTreeSet<_> = prefixes.into_iter().collect();
+        let key_ranges = outermost(prefixes.iter().map(KeyPrefix::as_str));
+        Self { key_prefixes: Some(prefixes), key_ranges, ..Self::config() }
+    }
+
+    /// Selects only those of its keys that start with one of these texts.
+    #[must_use]
+    pub fn within<'a>(self, prefixes: impl IntoIterator<Item = &'a str>) -> Self {
+        let mut common = Vec::new();
+        for prefix in prefixes {
+            common.extend(self.has_range_of(prefix).then_some(prefix));
+            common.extend(self.key_ranges().filter(|range| range.starts_with(prefix)));
+        }
+        Self { key_ranges: outermost(common), ..self }
     }
 
     /// Selects the same for a subscriber that does not know splits. Its snapshots must express them by the weights of nodes.
@@ -125,11 +141,30 @@ impl FeedFilter {
     }
 
     pub fn wants_key(&self, key: &ConfigKey) -> bool {
-        let covers = |prefix: &KeyPrefix| prefix.covers(key.as_str());
-        self.is_config && self.key_prefixes.as_ref().is_none_or(|prefixes| prefixes.iter().any(covers))
+        self.has_range_of(key.as_str())
+            && (self.key_prefixes.is_none() || KeyPrefix::ALL.covers(key.as_str()))
     }
 
-    /// Returns `None` unless only a part of the configuration is selected.
+    fn has_range_of(&self, key: &str) -> bool {
+        let mut before = self.key_ranges.range::<str, _>((Bound::Unbounded, Bound::Included(key)));
+        before.next_back().is_some_and(|range| key.starts_with(range))
+    }
+
+    pub(super) fn key_ranges(&self) -> impl Iterator<Item = &str> {
+        self.key_ranges.iter().map(String::as_str)
+    }
+
+    pub(super) fn kinds(&self) -> impl Iterator<Item = &KindName> {
+        self.kinds.iter()
+    }
+
+    /// Returns the selected entries of the configuration, ordered by key.
+    pub fn config_in<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a Arc<ConfigRecord>> {
+        let records = self.key_ranges().flat_map(|range| state.config_with_prefix(range));
+        records.filter(|record| self.wants_key(&record.key))
+    }
+
+    /// Returns `None` unless the subscriber may read only a part of the configuration.
     pub fn key_prefixes(&self) -> Option<ReadablePrefixes> {
         Some(self.key_prefixes.as_ref()?.iter().cloned().collect())
     }
@@ -183,8 +218,24 @@ impl FeedFilter {
 
     /// Returns the selected resources, ordered by kind and name.
     pub fn resources<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a ResourceRecord> {
-        let records = self.kinds.iter().flat_map(|kind| state.resource_records(kind.as_str()));
+        let records = self.kinds.iter().flat_map(|kind| self.candidates(kind, state));
         records.map(AsRef::as_ref).filter(|record| self.wants_resource(record))
+    }
+
+    /// A resource that belongs to a namespace has its name, so that a few of them are found without a scan.
+    fn candidates<'a>(
+        &'a self,
+        kind: &'a KindName,
+        state: &'a State,
+    ) -> impl Iterator<Item = &'a Arc<ResourceRecord>> {
+        let is_by_name = !self.is_all()
+            && PublicKind::find(kind.as_str()).is_ok_and(|kind| kind.descriptor.scope == Scope::Namespace);
+        let named = self.selected().filter(move |_| is_by_name).filter_map(|ns| {
+            state.resource_record(&ResourceKey { kind: kind.clone(), name: ns.as_str().parse().ok()? })
+        });
+
+        let all = (!is_by_name).then(|| state.resource_records(kind.as_str()));
+        named.chain(all.into_iter().flatten())
     }
 
     /// Returns the digest of the selected resources; `None` if no kind is selected.
@@ -194,5 +245,40 @@ impl FeedFilter {
             FeedDigest::of_resource(&record.key, revision)
         });
         (!self.kinds.is_empty()).then(|| parts.sum())
+    }
+}
+
+/// Drops each prefix that starts with another one.
+fn outermost<'a>(prefixes: impl IntoIterator<Item = &'a str>) -> BTreeSet<String> {
+    let mut prefixes = Vec::from_iter(prefixes);
+    prefixes.sort_unstable();
+    prefixes.dedup_by(|later, kept| later.starts_with(*kept));
+    prefixes.into_iter().map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn narrowing_never_selects_an_unreadable_key() {
+        let keys = ["a", "a.", "a.b", "a.b.c", "a.c", "ab", "api_tokens", "b.a", "键.值"];
+        let prefixes = ["", "a", "a.", "a.b", "b", "键"];
+        for readable in [vec!["*"], vec!["a.b", "a."], vec!["a.b.", "b.", "键."], vec![]] {
+            let readable: Vec<KeyPrefix> = readable.iter().map(|prefix| prefix.parse().unwrap()).collect();
+            for asked in prefixes.iter().flat_map(|one| prefixes.map(|other| [*one, other])) {
+                let filter = FeedFilter::config_keys(readable.clone()).within(asked);
+                for key in keys {
+                    let is_wanted = readable.iter().any(|prefix| prefix.covers(key))
+                        && asked.iter().any(|prefix| key.starts_with(prefix));
+                    assert_eq!(
+                        filter.wants_key(&key.parse().unwrap()),
+                        is_wanted,
+                        "{readable:?} {asked:?} {key}"
+                    );
+                }
+            }
+        }
+        assert!(FeedFilter::config().within(["api"]).wants_key(&"api_tokens".parse().unwrap()));
     }
 }

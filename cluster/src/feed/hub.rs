@@ -1,7 +1,7 @@
 //! Publishes applied commands to the subscribers.
 //!
 //! `apply` holds the lock only to move a few pointers, and wakes one task however many subscribers there are. That
-//! task wakes the subscribers, once for everything that was published in the meantime.
+//! task wakes the subscribers that are concerned, once for everything that was published in the meantime.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,12 +10,13 @@ use futures_util::FutureExt;
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_state::{Applied, State};
 use kenger_types::Revision;
-use tokio::sync::watch;
+use kenger_types::config::API_TOKENS;
+use tokio::sync::{Notify, watch};
 
 use super::event::FeedEvent;
 use super::filter::FeedFilter;
 use super::ring::RingLimits;
-use super::shared::{FeedStats, RING_MAX_BYTES, Shared};
+use super::shared::{FeedStats, RING_MAX_BYTES, Read, Shared};
 use super::subscription::Subscription;
 use crate::env::Workers;
 
@@ -45,8 +46,8 @@ impl Hub {
     /// A revision that does not follow the last one would leave a gap in the feed, so the feed restarts there as
     /// after [`Hub::replace`]. This is expected when an upgrade moves the revision.
     pub(crate) fn publish(&self, state: &Arc<State>, applied: Vec<Applied>) {
-        if applied.iter().any(|applied| applied.config.is_some() || !applied.resources.is_empty()) {
-            self.shared.config_changed.send_replace(());
+        if applied.iter().any(may_affect_access) {
+            self.shared.access_changed.send_replace(());
         }
 
         let changed = applied.into_iter().filter(Applied::has_changes);
@@ -82,7 +83,8 @@ impl Hub {
         let dropped = feed.ring.restart(state.revision());
         drop(feed);
         self.shared.published.notify_one();
-        self.shared.config_changed.send_replace(());
+        self.wake_all();
+        self.shared.access_changed.send_replace(());
         drop((before, dropped));
     }
 
@@ -102,23 +104,29 @@ impl Hub {
         Subscription::new(Arc::clone(&self.shared), after, newest, filter)
     }
 
-    /// Notifies after each change of the configuration or of a resource, and when the state was replaced.
-    pub(crate) fn config_changes(&self) -> watch::Receiver<()> {
-        self.shared.config_changed.subscribe()
+    /// Notifies after each change that may affect access, and when the state was replaced.
+    pub(crate) fn access_changes(&self) -> watch::Receiver<()> {
+        self.shared.access_changed.subscribe()
     }
 
     /// Ends all subscriptions with [`FeedEnd::Stopping`](super::FeedEnd::Stopping).
     pub(crate) fn close(&self) {
         self.shared.lock().is_closed = true;
         self.shared.published.notify_one();
-        self.shared.wake.send_replace(());
+        self.wake_all();
+    }
+
+    fn wake_all(&self) {
+        let all = self.shared.interests().all();
+        wake(all);
     }
 
     pub(crate) fn stats(&self) -> FeedStats {
         let shared = &self.shared;
+        let subscribers = shared.interests().len();
         let feed = shared.lock();
         FeedStats {
-            subscribers: shared.subscribers.load(Ordering::Relaxed),
+            subscribers,
             ring_revisions: feed.ring.len(),
             ring_bytes: feed.ring.bytes(),
             oldest: feed.ring.oldest(),
@@ -135,10 +143,35 @@ impl Drop for Hub {
     }
 }
 
-/// Wakes the subscribers after each publication until the feed is closed.
+/// Each stream and long poll checks its token after such a change, so ordinary ones must not count.
+fn may_affect_access(applied: &Applied) -> bool {
+    applied.config.as_ref().is_some_and(|effect| effect.record().key.as_str() == API_TOKENS)
+        || applied.resources.iter().any(|effect| !effect.record().descriptor.visibility.is_public())
+}
+
+/// Wakes the subscribers of each publication until the feed is closed.
 async fn wake_subscribers(shared: Arc<Shared>) {
-    while !shared.lock().is_closed {
-        shared.published.notified().await;
-        shared.wake.send_replace(());
+    loop {
+        tokio::task::coop::consume_budget().await;
+        let dispatched = shared.interests().dispatched();
+        let due = match shared.read_after(dispatched) {
+            Read::Events(events) => shared.interests().dispatch(&events),
+            Read::Error(_) => {
+                let newest = shared.newest();
+                shared.interests().restart(newest)
+            }
+            Read::UpToDate => {
+                shared.published.notified().await;
+                continue;
+            }
+            Read::Closed => return,
+        };
+        wake(due);
+    }
+}
+
+fn wake(subscribers: Vec<Arc<Notify>>) {
+    for subscriber in subscribers {
+        subscriber.notify_one();
     }
 }

@@ -3,12 +3,13 @@
 //! `apply` publishes events into a bounded ring, and subscribers read from it at their own pace. A subscriber
 //! that is so slow that the ring has dropped its next event is disconnected; it never slows `apply`.
 //!
-//! Modules import each other in one direction: `filter` ← `event` ← `ring` ← `snapshot` ← `shared` (the ring
+//! Modules import each other in one direction: `filter` ← `event` ← `ring`, `interests` ← `snapshot` ← `shared` (the ring
 //! under its lock) ← `subscription` ← `hub`.
 
 mod event;
 mod filter;
 mod hub;
+mod interests;
 mod ring;
 mod shared;
 mod snapshot;

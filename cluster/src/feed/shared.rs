@@ -1,6 +1,6 @@
 //! The part of the feed that the hub writes and the subscriptions read.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kenger_state::State;
@@ -9,6 +9,7 @@ use tokio::sync::{Notify, watch};
 
 use super::event::FeedEvent;
 use super::filter::FeedFilter;
+use super::interests::Interests;
 use super::ring::{CursorError, Ring, RingLimits};
 use super::snapshot::{Found, SnapshotCache};
 use crate::env::Workers;
@@ -42,13 +43,12 @@ pub struct FeedStats {
 #[derive(Debug)]
 pub(super) struct Shared {
     feed: Mutex<Feed>,
-    /// Wakes the task that sends `wake`.
+    /// Has its own lock, for which `apply` does not wait.
+    interests: Mutex<Interests>,
+    /// Wakes the task that wakes the subscribers.
     pub(super) published: Notify,
-    /// Notifies after each change of the configuration or of a resource, and when the state was replaced.
-    pub(super) config_changed: watch::Sender<()>,
-    /// Wakes all subscriptions.
-    pub(super) wake: watch::Sender<()>,
-    pub(super) subscribers: AtomicUsize,
+    /// Notifies after each change that may affect access, and when the state was replaced.
+    pub(super) access_changed: watch::Sender<()>,
     pub(super) too_slow_total: AtomicU64,
     pub(super) replaced_total: AtomicU64,
 }
@@ -76,11 +76,10 @@ impl Shared {
         let ring = Ring::new(state.revision(), limits);
         let snapshots = SnapshotCache::new(workers);
         Self {
+            interests: Mutex::new(Interests::new(state.revision())),
             feed: Mutex::new(Feed { ring, latest: state, snapshots, is_closed: false }),
             published: Notify::new(),
-            config_changed: watch::Sender::new(()),
-            wake: watch::Sender::new(()),
-            subscribers: AtomicUsize::new(0),
+            access_changed: watch::Sender::new(()),
             too_slow_total: AtomicU64::new(0),
             replaced_total: AtomicU64::new(0),
         }
@@ -88,6 +87,10 @@ impl Shared {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Feed> {
         self.feed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn interests(&self) -> MutexGuard<'_, Interests> {
+        self.interests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the newest published revision.

@@ -6,10 +6,11 @@ use std::sync::atomic::Ordering;
 
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_types::Revision;
-use tokio::sync::watch;
+use tokio::sync::Notify;
 
 use super::event::FeedEvent;
 use super::filter::FeedFilter;
+use super::interests::SubscriberId;
 use super::ring::CursorError;
 use super::shared::{Read, Shared};
 use super::snapshot::{Found, SnapshotItem};
@@ -27,7 +28,7 @@ pub enum FeedItem {
     ///
     /// Sent once after the start (after the snapshot, or immediately if the subscriber missed nothing), and again
     /// each time that the subscription has caught up with newer revisions. Revisions that the filter skips count,
-    /// too, so a subscriber to a quiet namespace learns the revision of the feed.
+    /// too, but they do not end a wait.
     UpToDate(Revision),
 }
 
@@ -49,7 +50,8 @@ pub enum FeedEnd {
 #[derive(Debug)]
 pub struct Subscription {
     shared: Arc<Shared>,
-    wake: watch::Receiver<()>,
+    id: SubscriberId,
+    wake: Arc<Notify>,
     filter: FeedFilter,
     phase: Phase,
     /// The subscriber has received everything up to here.
@@ -79,9 +81,11 @@ impl Subscription {
         min_revision: Revision,
         filter: FeedFilter,
     ) -> Self {
-        shared.subscribers.fetch_add(1, Ordering::Relaxed);
+        let wake = Arc::new(Notify::new());
+        let id = shared.interests().add(&filter, Arc::clone(&wake));
         Self {
-            wake: shared.wake.subscribe(),
+            id,
+            wake,
             shared,
             filter,
             phase: Phase::Start { needs_snapshot: after.is_none(), min_revision },
@@ -115,8 +119,7 @@ impl Subscription {
                 }
                 Phase::Start { .. } | Phase::Streaming => {}
             }
-            // Before reading, so that a later publication wakes this task.
-            self.wake.borrow_and_update();
+            self.advance();
             match self.shared.read_after(self.revision) {
                 Read::Closed => return Err(self.end(FeedEnd::Stopping)),
                 Read::Events(events) => {
@@ -128,11 +131,7 @@ impl Subscription {
                     self.is_up_to_date_reported = true;
                     return Ok(FeedItem::UpToDate(self.revision));
                 }
-                Read::UpToDate => {
-                    if self.wake.changed().await.is_err() {
-                        return Err(self.end(FeedEnd::Stopping));
-                    }
-                }
+                Read::UpToDate => self.wake.notified().await,
                 Read::Error(error) => self.handle(error)?,
             }
         }
@@ -142,6 +141,19 @@ impl Subscription {
     /// with which it subscribed, or 0.
     pub fn revision(&self) -> Revision {
         self.revision
+    }
+
+    /// Moves [`Subscription::revision`] past the revisions that the filter has skipped during a wait.
+    pub fn skip_unwanted(&mut self) {
+        if matches!(self.phase, Phase::Streaming) && self.batch.is_empty() {
+            self.advance();
+        }
+    }
+
+    fn advance(&mut self) {
+        let skipped = self.shared.interests().skip(self.id, self.revision);
+        self.is_up_to_date_reported &= skipped == self.revision;
+        self.revision = skipped;
     }
 
     pub fn filter(&self) -> &FeedFilter {
@@ -206,6 +218,6 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        self.shared.subscribers.fetch_sub(1, Ordering::Relaxed);
+        self.shared.interests().remove(self.id, &self.filter);
     }
 }

@@ -186,6 +186,11 @@ impl Declared {
 }
 
 impl NodeRecord {
+    /// Returns whether an operator has set a weight above 0.
+    pub fn has_operator_weight(&self) -> bool {
+        self.weight_override > Some(Weight::ZERO)
+    }
+
     /// Returns a node with default properties.
     pub(crate) fn new(id: NodeId, namespace: &NamespaceRecord, host: Host, port: Port, at_ms: u64) -> Self {
         Self {

@@ -3,19 +3,22 @@
 //! A gateway on the client's machine acts as that machine's agent. Any other address acts as one agent that all machines share,
 //! whose list clients use for discovery.
 
+use std::collections::BTreeMap;
+
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use kenger_api::adapter::{Freshness, Result, View};
 use kenger_types::{Host, NamespaceName};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::Call;
 use super::agent::unknown;
-use super::catalog::{entries, hosts, in_any_case, servers};
+use super::catalog::{hosts, in_any_case, instances, servers};
 use super::entry::{CRITICAL, Entry, MAINTENANCE, PASSING, WARNING, peer};
 use super::index::Key;
 use super::query::{Query, with_index};
 use super::scope::Scope;
+use crate::instance::Instance;
 use crate::{http, names};
 
 /// The release of Consul that the tests compare with. Clients choose features by it.
@@ -39,7 +42,7 @@ pub(super) async fn members(call: &Call<'_>) -> Result<Response> {
     let servers = servers(call, &view);
     let mut hosts = hosts(call, &view);
     hosts.insert(call.agent.clone());
-    Ok(http::json(&call.filter.select(hosts.iter().map(|host| member(call, &servers, host)))?))
+    Ok(http::rendered_json(call.filter.select(hosts.iter().map(|host| member(call, &servers, host)))?.into()))
 }
 
 /// There is no gossip, but clients require its fields. They have Consul's defaults.
@@ -89,8 +92,8 @@ pub(super) async fn health_by_name(call: &Call<'_>, name: &str) -> Result<Respon
     // A name that the token may not read is an error, not an empty list.
     view.namespace(&ns)?;
 
-    let mut entries = of_agent(call, &view, |name| *name == ns);
-    entries.retain(|entry| is_listed(call, entry));
+    let entries: Vec<_> =
+        of_agent(call, &view, |name| *name == ns).filter(|entry| is_listed(call, entry)).collect();
     let checks: Vec<_> = entries.iter().flat_map(|entry| entry.checks.clone()).collect();
     let status = if entries.is_empty() { (StatusCode::NOT_FOUND, "no such service") } else { worst(&checks) };
     Ok(health_response(call, status, &entries.iter().map(health).collect()))
@@ -125,37 +128,47 @@ async fn by_id<I: IntoIterator<Item = Value>>(
     let view = Query::of(call)?.read().await?;
     let own = call.is_local_agent.then(|| call.index.namespaces_of(&call.agent));
 
-    let mut items = Map::new();
+    // As one tree, 10,000 nodes would take 50 MB.
+    let mut items = BTreeMap::new();
     for entry in of_agent(call, &view, |ns| own.as_ref().is_none_or(|own| own.contains(ns))) {
         for item in render(&entry) {
             let mut key = item[id_field].as_str().unwrap_or_default().to_owned();
             if let Some(address) = entry.address.as_ref().filter(|_| items.contains_key(&key)) {
                 key = format!("{key}@{address}");
             }
-            items.extend(call.filter.accepts(&item)?.then_some((key, item)));
+            items.extend(call.filter.accepts(&item)?.then(|| (key, item.to_string())));
         }
     }
-    Ok(http::json(&items.into()))
+
+    let fields: Vec<_> =
+        items.into_iter().map(|(key, item)| format!("{}:{item}", Value::from(key))).collect();
+    Ok(http::rendered_json(format!("{{{}}}", fields.join(",")).into()))
 }
 
 fn find(call: &Call<'_>, view: &View, id: &str) -> Result<Entry> {
     let key = Key::Service(id.to_owned());
     let indexed = call.index.namespaces_with(&key);
     // The id of a node from another protocol begins with its namespace.
-    let candidates = of_agent(call, view, |ns| indexed.contains(ns) || id.starts_with(ns.as_str()));
-    candidates.into_iter().find(|entry| entry.text("ID") == id).ok_or_else(|| unknown(&key))
+    let mut candidates = of_agent(call, view, |ns| indexed.contains(ns) || id.starts_with(ns.as_str()));
+    candidates.find(|entry| entry.text("ID") == id).ok_or_else(|| unknown(&key))
 }
 
 /// Returns the agent's nodes in some namespaces. Those that the client's machine has registered come first.
-fn of_agent(call: &Call<'_>, view: &View, is_wanted: impl Fn(&NamespaceName) -> bool) -> Vec<Entry> {
-    let is_own = |entry: &Entry| entry.agent.as_ref() == Some(&call.agent);
+fn of_agent(
+    call: &Call<'_>,
+    view: &View,
+    is_wanted: impl Fn(&NamespaceName) -> bool,
+) -> impl Iterator<Item = Entry> {
+    let is_own = |instance: &Instance<'_>| {
+        instance.data.consul.as_ref().is_some_and(|origin| origin.agent == call.agent)
+    };
     let namespaces = view.namespaces().filter(|namespace| is_wanted(&namespace.name));
     let (mut nodes, others): (Vec<_>, _) =
-        namespaces.flat_map(|namespace| entries(call, view, namespace)).partition(is_own);
+        namespaces.flat_map(|namespace| instances(view, namespace)).partition(is_own);
     if !call.is_local_agent {
         nodes.extend(others);
     }
-    nodes
+    nodes.into_iter().map(|instance| Entry::new(&instance, call.datacenter))
 }
 
 fn is_listed(call: &Call<'_>, entry: &Entry) -> bool {

@@ -8,16 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::response::Response;
 use kenger_api::adapter::{Result, View};
 use kenger_cluster::read_pool;
-use kenger_cluster::state::NamespaceRecord;
+use kenger_cluster::state::{NamespaceRecord, NodeRecord};
 use kenger_types::{Host, NamespaceName, parse};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::Call;
 use super::definition::status;
-use super::entry::{BUILT_IN, Entry, PASSING, SERVER_PORT, machine, serf_health};
+use super::entry::{BUILT_IN, Entry, PASSING, SERVER_PORT, machine, may_fail, serf_health};
 use super::query::{Query, with_index};
 use super::scope::Scope;
-use crate::instance::with_portless;
+use crate::instance::{Instance, with_portless};
 use crate::{http, names};
 
 pub(super) async fn health(call: &Call<'_>, name: &str) -> Result<Response> {
@@ -47,10 +47,18 @@ pub(super) async fn checks_in_state(call: &Call<'_>, state: &str, host: Option<&
     if !["any", "unknown"].contains(&state) {
         status(state)?;
     }
+    let wants_passing = ["any", PASSING].contains(&state);
     blocking(call, None, |view| {
-        let hosts = hosts(call, view).into_iter().filter(|own| host.is_none_or(|host| own.as_str() == host));
-        let checks = hosts.map(|host| serf_health(&host));
-        let checks = checks.chain(on_host(call, view, host).flat_map(|entry| entry.checks));
+        let hosts = match host {
+            _ if !wants_passing => BTreeSet::new(),
+            Some(name) => find_host(call, view, name).into_iter().collect(),
+            None => hosts(call, view),
+        };
+        let entries = selected(call, view, |namespace, node| {
+            host.is_none_or(|host| node.host.as_str() == host) && (wants_passing || may_fail(namespace, node))
+        });
+
+        let checks = hosts.iter().map(serf_health).chain(entries.flat_map(|entry| entry.checks));
         call.filter.select(checks.filter(|check| state == "any" || check["Status"] == state))
     })
     .await
@@ -72,14 +80,14 @@ pub(super) async fn services(call: &Call<'_>) -> Result<Response> {
         };
         let listed = view.namespaces().filter(|namespace| view.nodes(namespace).next().is_some());
         let built_in = servers(call, view).pop().map(|_| (BUILT_IN.to_owned(), json!([])));
-        Ok(listed.map(entry).chain(built_in).collect::<Map<_, _>>().into())
+        Ok(listed.map(entry).chain(built_in).collect::<Value>().to_string())
     })
     .await
 }
 
-fn filtered_services(call: &Call<'_>, view: &View) -> Result<Value> {
+fn filtered_services(call: &Call<'_>, view: &View) -> Result<String> {
     let mut services = BTreeMap::<_, BTreeSet<_>>::new();
-    for entry in on_host(call, view, None) {
+    for entry in selected(call, view, |_, _| true).chain(servers(call, view)) {
         if call.filter.accepts(&entry.catalog_service(call.datacenter))? {
             services
                 .entry(entry.text("Service").to_owned())
@@ -87,7 +95,7 @@ fn filtered_services(call: &Call<'_>, view: &View) -> Result<Value> {
                 .extend(entry.tags().map(String::from));
         }
     }
-    Ok(json!(services))
+    Ok(json!(services).to_string())
 }
 
 pub(super) async fn machines(call: &Call<'_>) -> Result<Response> {
@@ -98,18 +106,31 @@ pub(super) async fn machines(call: &Call<'_>) -> Result<Response> {
 /// Describes a machine with its services, which are in a list or `by_id`.
 pub(super) async fn machine_services(call: &Call<'_>, name: &str, by_id: bool) -> Result<Response> {
     blocking(call, None, |view| {
-        let Some(host) = hosts(call, view).into_iter().find(|host| host.as_str() == name) else {
-            return Ok(if by_id { Value::Null } else { json!({"Node": null, "Services": null}) });
+        let Some(host) = find_host(call, view, name) else {
+            return Ok(if by_id { Value::Null } else { json!({"Node": null, "Services": null}) }.to_string());
         };
-        let entries = on_host(call, view, Some(name)).filter(|entry| !entry.is_taken_out);
-        let mut services = call.filter.select(entries.map(|entry| entry.service))?;
-        if let Some(list) = services.as_array().filter(|_| by_id) {
-            services =
-                list.iter().filter_map(|service| Some((service["ID"].as_str()?, service.clone()))).collect();
+        let built_in = servers(call, view).into_iter().filter(|server| server.host == host);
+        let entries = selected(call, view, |_, node| node.host == host).chain(built_in);
+
+        let mut services = Vec::new();
+        for entry in entries.filter(|entry| !entry.is_taken_out) {
+            if call.filter.accepts(&entry.service)? {
+                services.push((entry.text("ID").to_owned(), entry.service));
+            }
         }
-        Ok(json!({"Node": machine(&host, call.datacenter), "Services": services}))
+        let services = services.into_iter();
+        let services: Value = if by_id { services.collect() } else { services.map(|(_, it)| it).collect() };
+        Ok(json!({"Node": machine(&host, call.datacenter), "Services": services}).to_string())
     })
     .await
+}
+
+/// Returns one of [`hosts`].
+fn find_host(call: &Call<'_>, view: &View, name: &str) -> Option<Host> {
+    let mut nodes = view.namespaces().flat_map(|namespace| view.nodes(namespace));
+    let server =
+        || servers(call, view).into_iter().map(|server| server.host).find(|host| host.as_str() == name);
+    nodes.find(|node| node.host.as_str() == name).map(|node| node.host.clone()).or_else(server)
 }
 
 /// Returns the hosts that have a service.
@@ -126,23 +147,29 @@ pub(super) fn servers(call: &Call<'_>, view: &View) -> Vec<Entry> {
     hosts.map(|host| Entry::plain(&host, BUILT_IN, BUILT_IN, SERVER_PORT)).collect()
 }
 
-pub(super) fn entries(call: &Call<'_>, view: &View, namespace: &NamespaceRecord) -> Vec<Entry> {
+pub(super) fn instances<'a>(view: &'a View, namespace: &NamespaceRecord) -> Vec<Instance<'a>> {
     let mut all = with_portless(view, namespace);
     // Placeholder ports have no meaningful order.
     all.sort_by_cached_key(|one| {
         Some(one.data.consul.as_ref().filter(|origin| origin.lacks_port)?.id.clone())
     });
-    all.iter().map(|instance| Entry::new(instance, call.datacenter)).collect()
+    all
 }
 
-/// Returns the instances of all services on one host, or on any.
-fn on_host(call: &Call<'_>, view: &View, host: Option<&str>) -> impl Iterator<Item = Entry> {
-    let is_wanted = move |own: &Host| host.is_none_or(|host| own.as_str() == host);
-    view.namespaces()
-        .filter(move |namespace| host.is_none() || view.nodes(namespace).any(|node| is_wanted(&node.host)))
-        .flat_map(|namespace| entries(call, view, namespace))
-        .chain(servers(call, view))
-        .filter(move |entry| is_wanted(&entry.host))
+/// Renders only the wanted nodes, and weighs only the namespaces that have one.
+fn selected<'a>(
+    call: &'a Call<'_>,
+    view: &'a View,
+    is_wanted: impl Fn(&NamespaceRecord, &NodeRecord) -> bool + Copy + 'a,
+) -> impl Iterator<Item = Entry> + 'a {
+    let datacenter = call.datacenter;
+    let has_wanted = move |namespace: &&NamespaceRecord| {
+        view.nodes(namespace).chain(view.expired_nodes(namespace)).any(|node| is_wanted(namespace, node))
+    };
+    let wanted = view.namespaces().filter(has_wanted).flat_map(move |namespace| {
+        instances(view, namespace).into_iter().filter(move |instance| is_wanted(namespace, instance.node))
+    });
+    wanted.map(move |instance| Entry::new(&instance, datacenter))
 }
 
 /// Renders the nodes of a service that have all requested tags.
@@ -156,12 +183,13 @@ async fn of_service<I: IntoIterator<Item = Value>>(
         call.params.all("tag").all(|tag| entry.tags().any(|own| own.eq_ignore_ascii_case(tag)))
     };
     blocking(call, Some(&ns), |view| {
-        let entries = match view.namespace(&ns)? {
-            Some(namespace) => entries(call, view, namespace),
-            None if name == BUILT_IN => servers(call, view),
-            None => Vec::new(),
+        let (instances, built_in) = match view.namespace(&ns)? {
+            Some(namespace) => (instances(view, namespace), Vec::new()),
+            None if name == BUILT_IN => (Vec::new(), servers(call, view)),
+            None => Default::default(),
         };
-        call.filter.select(entries.into_iter().filter(has_tags).flat_map(&render))
+        let entries = instances.iter().map(|instance| Entry::new(instance, call.datacenter)).chain(built_in);
+        call.filter.select(entries.filter(has_tags).flat_map(&render))
     })
     .await
 }
@@ -181,7 +209,7 @@ pub(super) async fn in_any_case(call: &Call<'_>, ns: NamespaceName) -> Namespace
 async fn blocking(
     call: &Call<'_>,
     ns: Option<&NamespaceName>,
-    render: impl Fn(&View) -> Result<Value>,
+    render: impl Fn(&View) -> Result<String>,
 ) -> Result<Response> {
     let query = Query::of(call)?;
     // A filter multiplies the work for each node.
@@ -189,7 +217,6 @@ async fn blocking(
         Some(ns) => query.read_namespace(ns).await?,
         None => query.read().await?,
     };
-    let render = |view: &View| Ok(render(view)?.to_string());
     let (index, body) = query.block_and_render(view, Scope::Nodes(ns), render).await?;
     Ok(with_index(http::rendered_json(body), index, call.registry))
 }

@@ -1,13 +1,14 @@
 //! Renders a node as Consul's node, service and checks.
 
-use kenger_types::Host;
+use kenger_cluster::state::{NamespaceRecord, NodeRecord};
 use kenger_types::api::NodeAddress;
 use kenger_types::cluster::MemberAddress;
+use kenger_types::{Host, NodeStatus, Share, Weight};
 use serde_json::{Value, json};
 
 use crate::instance::Instance;
 use crate::names;
-use crate::node_data::{Check, Probe, Status};
+use crate::node_data::{Check, NodeData, Probe, Status};
 
 pub(super) const PASSING: &str = "passing";
 pub(super) const WARNING: &str = "warning";
@@ -25,8 +26,6 @@ pub(super) struct Entry {
     pub(super) service: Value,
     pub(super) checks: Vec<Value>,
     pub(super) is_taken_out: bool,
-    /// The machine that has registered it through this adapter.
-    pub(super) agent: Option<Host>,
     registered_weight: u32,
 }
 
@@ -48,6 +47,17 @@ pub(super) fn serf_health(host: &Host) -> Value {
     Entry::plain(host, "", "", 0).render_check(&check, "", PASSING, "")
 }
 
+/// Returns false if all checks of the node's [`Entry`] would pass. That is much cheaper than rendering them.
+pub(super) fn may_fail(namespace: &NamespaceRecord, node: &NodeRecord) -> bool {
+    let version = node.metadata.version().unwrap_or_default();
+    node.status != NodeStatus::Online
+        || node.is_draining
+        || node.own_weight() == Weight::ZERO
+        // A small share of many nodes may round a weight down to 0.
+        || namespace.split.as_ref().is_some_and(|split| split.shares.of(version).rest() != Share::NONE)
+        || NodeData::may_fail(node)
+}
+
 impl Entry {
     /// Returns an instance without tags, metadata and checks.
     pub(super) fn plain(host: &Host, name: &str, id: &str, port: u16) -> Self {
@@ -62,7 +72,6 @@ impl Entry {
             service,
             checks: Vec::new(),
             is_taken_out: false,
-            agent: None,
             registered_weight: 1,
         }
     }
@@ -90,7 +99,6 @@ impl Entry {
             service["TaggedAddresses"] = json!(origin.tagged_addresses);
             service["EnableTagOverride"] = json!(origin.tag_override);
             service["Weights"]["Warning"] = json!(origin.warning_weight.unwrap_or(1));
-            entry.agent = Some(origin.agent.clone());
         }
 
         entry.checks = entry.render_checks(instance);

@@ -4,7 +4,7 @@ use kenger_api::adapter::Result;
 use kenger_types::ApiError;
 use serde_json::Value;
 
-use crate::http::unsupported;
+use crate::http::{self, unsupported};
 
 /// Maximum number of words, strings and operators. It also bounds the depth of recursion.
 const TOKENS_MAX: usize = 256;
@@ -39,10 +39,15 @@ impl Filter {
         if parser.0.is_empty() { Ok(filter) } else { Err(parser.expected("`and` or `or`")) }
     }
 
-    pub(super) fn select(&self, items: impl Iterator<Item = Value>) -> Result<Value> {
-        items
-            .filter_map(|item| self.accepts(&item).map(|accepts| accepts.then_some(item)).transpose())
-            .collect()
+    /// Renders the accepted items as a list.
+    pub(super) fn select(&self, items: impl Iterator<Item = Value>) -> Result<String> {
+        let mut rejection = Ok(());
+        let checked = items.map_while(|item| {
+            let is_accepted = self.accepts(&item).map_err(|error| rejection = Err(error)).ok()?;
+            Some(is_accepted.then_some(item))
+        });
+        let list = http::json_list(checked.flatten());
+        rejection.map(|()| list)
     }
 
     /// Evaluates every part, so that a misspelled field is always an error.

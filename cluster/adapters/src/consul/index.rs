@@ -4,9 +4,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kenger_api::adapter::{Principal, Registry, View};
-use kenger_cluster::state::NodeRecord;
+use kenger_cluster::state::{KnownNodes, NodeRecord};
 use kenger_types::api::NodeAddress;
-use kenger_types::{Host, NamespaceName, NodeId, Revision};
+use kenger_types::{Host, NamespaceName, NodeId};
 
 use crate::node_data::{ConsulOrigin, NodeData};
 
@@ -35,9 +35,10 @@ pub(super) struct Index {
 /// The nodes that have registered through this adapter, expired ones included.
 #[derive(Default)]
 struct Entries {
-    revision: Revision,
+    source: KnownNodes,
     nodes: HashMap<NodeId, Indexed>,
     by_key: BTreeSet<(Key, NodeId)>,
+    by_agent: BTreeSet<(Host, NodeId)>,
 }
 
 struct Indexed {
@@ -66,8 +67,8 @@ impl Index {
     /// Returns the entries of the member's current state.
     fn current(&self) -> MutexGuard<'_, Entries> {
         let mut entries = self.lock();
-        if let Some(view) = self.registry.view().filter(|view| view.revision() != entries.revision) {
-            entries.update(&view);
+        if let Some(nodes) = self.registry.known_nodes() {
+            entries.update(nodes);
         }
         entries
     }
@@ -125,8 +126,8 @@ impl Index {
     /// Returns the namespaces in which a machine has registered nodes.
     pub(super) fn namespaces_of(&self, agent: &Host) -> BTreeSet<NamespaceName> {
         let entries = self.current();
-        let own = entries.nodes.values().filter(|indexed| indexed.origin.agent == *agent);
-        own.map(|indexed| indexed.address.ns.clone()).collect()
+        let own = entries.by_agent.range((agent.clone(), NodeId(0))..=(agent.clone(), NodeId(u64::MAX)));
+        own.filter_map(|(_, id)| Some(entries.nodes.get(id)?.address.ns.clone())).collect()
     }
 }
 
@@ -136,30 +137,31 @@ impl Entries {
         ids.filter_map(|(_, id)| self.nodes.get(id))
     }
 
-    /// Parses only the nodes that have changed.
-    fn update(&mut self, view: &View) {
-        self.revision = view.revision();
-        let all = view.namespaces().flat_map(|it| view.nodes(it).chain(view.expired_nodes(it)));
-        let (same, changed): (HashMap<_, _>, _) = all
-            .filter(|node| node.declared.opaque.is_some())
-            .map(|node| (node.id, node))
-            .partition(|(id, node)| self.nodes.get(id).is_some_and(|known| known.describes(node)));
-
-        for (id, outdated) in self.nodes.extract_if(|id, _| !same.contains_key(id)) {
-            for key in outdated.keys {
-                self.by_key.remove(&(key, id));
+    /// Visits only the nodes that have changed.
+    fn update(&mut self, source: KnownNodes) {
+        for id in source.changed_since(&self.source) {
+            self.remove(id);
+            if let Some(indexed) = source.get(id).and_then(|node| Indexed::of(node)) {
+                self.by_key.extend(indexed.keys.iter().map(|key| (key.clone(), id)));
+                self.by_agent.insert((indexed.origin.agent.clone(), id));
+                self.nodes.insert(id, indexed);
             }
         }
-        for (id, indexed) in changed.into_iter().filter_map(|(id, node)| Some((id, Indexed::of(node)?))) {
-            self.by_key.extend(indexed.keys.iter().map(|key| (key.clone(), id)));
-            self.nodes.insert(id, indexed);
+        self.source = source;
+    }
+
+    fn remove(&mut self, id: NodeId) {
+        let Some(Indexed { keys, origin, .. }) = self.nodes.remove(&id) else { return };
+        for key in keys {
+            self.by_key.remove(&(key, id));
         }
+        self.by_agent.remove(&(origin.agent, id));
     }
 }
 
 impl Indexed {
     fn of(node: &NodeRecord) -> Option<Self> {
-        // Parsing the nodes of other protocols would be repeated for each revision.
+        // Avoids parsing the nodes of other protocols.
         let opaque = node.declared.opaque.clone().filter(|json| json.contains(r#""consul":"#))?;
         let NodeData { consul, checks, .. } = NodeData::of(node);
         let origin = consul?;

@@ -103,7 +103,7 @@ fn render_list(call: &Call<'_>, view: &View, prefix: &ConfigKey) -> Result<Strin
         names.dedup();
         Value::from(names).to_string()
     } else {
-        records.into_iter().map(pair).collect::<Value>().to_string()
+        http::json_list(records.into_iter().map(pair))
     })
 }
 

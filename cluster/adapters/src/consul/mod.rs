@@ -80,7 +80,7 @@ impl Consul {
     async fn serve(&self, request: Request) -> Result<Response> {
         let Request { head, body, connection } = &request;
         let path = head.uri.path().strip_prefix(self.path()).unwrap_or_default();
-        let params = Params::of_query(head);
+        let params = Params::of_query(head)?;
         // As in Consul, this needs no token: health probes send none. It reveals no address.
         if path == "status/leader" {
             self.datacenter.resolve(path, params.get("dc"))?;

@@ -112,7 +112,7 @@ impl<'a> Query<'a> {
         let wait = self.deadline.saturating_duration_since(Instant::now());
         let has_changed = match scope {
             Scope::Nodes(ns) => self.call.principal.wait_for_nodes(ns, since, wait).await?,
-            Scope::Keys(prefix) => self.call.principal.wait_for_keys(prefix, since, wait).await?,
+            Scope::Keys(prefix) => self.call.principal.wait_for_keys(&[prefix], since, wait).await?,
         };
         Ok((has_changed, self.call.principal.read_for_poll(self.freshness).await?))
     }

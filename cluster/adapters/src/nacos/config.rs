@@ -1,12 +1,14 @@
 //! Nacos's configurations as text entries of the configuration store, with the key `nacos/TENANT/GROUP/DATA_ID`.
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use std::sync::{Mutex, PoisonError};
 
 use kenger_api::adapter::{Freshness, Principal, Result, View};
+use kenger_cluster::state::ConfigRecord;
 use kenger_types::api::ConfigAdd;
 use kenger_types::config::ValueType;
-use kenger_types::{ApiError, ConfigKey, Description, ErrorCode, Revision};
+use kenger_types::limits::CONFIG_MAX_ENTRIES;
+use kenger_types::{ApiError, ConfigId, ConfigKey, Description, ErrorCode, Revision};
 use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -46,6 +48,23 @@ pub(super) struct Content {
     revision: Revision,
 }
 
+impl Content {
+    /// An operator may have stored another type than text, which clients get as JSON.
+    fn of(record: &ConfigRecord) -> Self {
+        let text = match record.value.value() {
+            Value::String(text) => text,
+            other => other.to_string(),
+        };
+        Self {
+            md5: format!("{:x}", Md5::digest(&text)),
+            text,
+            format: record.description.as_str().strip_prefix(FORMAT_PREFIX).unwrap_or("text").to_owned(),
+            modified_at_ms: record.updated_at_ms,
+            revision: record.mod_revision,
+        }
+    }
+}
+
 pub(super) struct Publication<'a> {
     pub(super) text: &'a str,
     pub(super) format: Option<&'a str>,
@@ -79,21 +98,8 @@ impl ConfigName {
         Ok(names.filter(|name| name.key().is_ok()).collect())
     }
 
-    /// An operator may have stored another type than text, which clients get as JSON.
     pub(super) fn content(&self, view: &View) -> Result<Option<Content>> {
-        Ok(view.config(&self.key()?)?.map(|record| {
-            let text = match record.value.value() {
-                Value::String(text) => text,
-                other => other.to_string(),
-            };
-            Content {
-                md5: format!("{:x}", Md5::digest(&text)),
-                text,
-                format: record.description.as_str().strip_prefix(FORMAT_PREFIX).unwrap_or("text").to_owned(),
-                modified_at_ms: record.updated_at_ms,
-                revision: record.mod_revision,
-            }
-        }))
+        Ok(view.config(&self.key()?)?.map(Content::of))
     }
 
     pub(super) async fn get(&self, principal: &Principal) -> Result<Content> {
@@ -156,19 +162,35 @@ impl ConfigName {
     }
 }
 
-/// Returns the configurations whose content does not have the client's hash, which is empty for no content.
-pub(super) fn changed<'a>(view: &View, listened: &'a [Listened]) -> Result<Vec<&'a ConfigName>> {
-    // A client may name a large one many times.
-    let mut hashes = HashMap::new();
-    let mut changed = Vec::new();
-    for Listened { name, md5 } in listened {
-        let current = match hashes.entry(name.key()?) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => {
-                new.insert(name.content(view)?.map(|content| content.md5).unwrap_or_default())
-            }
-        };
-        changed.extend((current != md5).then_some(name));
+/// The hashes of contents, which all listeners share.
+#[derive(Default)]
+pub(super) struct Hashes(Mutex<HashMap<ConfigId, (Revision, String)>>);
+
+impl Hashes {
+    /// Returns the configurations whose content does not have the client's hash, which is empty for no content.
+    pub(super) fn changed<'a>(&self, view: &View, listened: &'a [Listened]) -> Result<Vec<&'a ConfigName>> {
+        let mut changed = Vec::new();
+        for Listened { name, md5 } in listened {
+            let current = view.config(&name.key()?)?.map(|record| self.of(record)).unwrap_or_default();
+            changed.extend((current != *md5).then_some(name));
+        }
+        Ok(changed)
     }
-    Ok(changed)
+
+    fn of(&self, record: &ConfigRecord) -> String {
+        let mut hashes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, md5)) =
+            hashes.get(&record.id).filter(|(revision, _)| *revision == record.mod_revision)
+        {
+            return md5.clone();
+        }
+
+        // By then, at least half are of deleted entries.
+        if hashes.len() as u64 >= 2 * CONFIG_MAX_ENTRIES {
+            hashes.clear();
+        }
+        let md5 = Content::of(record).md5;
+        hashes.insert(record.id, (record.mod_revision, md5.clone()));
+        md5
+    }
 }

@@ -64,7 +64,7 @@ async fn authenticate(request: &Request, method: Method, operation: &'static str
 
 /// Returns the namespaces that the parameter `ns` lists, as far as they exist. Default: all that the token may read.
 fn selected<'a>(view: &'a View, request: &Request) -> Result<Vec<&'a NamespaceRecord>> {
-    let params = Params::of_query(&request.head);
+    let params = Params::of_query(&request.head)?;
     let names = params.all("ns").flat_map(parse::items).map(|name| parsed::<NamespaceName>("ns", name));
     let names = names.collect::<Result<std::collections::BTreeSet<_>>>()?;
     if names.is_empty() {

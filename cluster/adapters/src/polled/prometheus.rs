@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
-use kenger_api::adapter::{Freshness, Principal, Request, Result};
+use kenger_api::adapter::{Freshness, Principal, Request, Result, View};
 use serde_json::{Value, json};
 
 use super::selected;
@@ -19,7 +19,7 @@ const PORT_KEY: &str = "metrics_port";
 
 pub(super) async fn serve(principal: &Principal, request: &Request) -> Result<Response> {
     let groups = match request.head.uri.path().strip_prefix(PATH) {
-        Some("sd") => nodes(principal, request).await?,
+        Some("sd") => return nodes(principal, request).await,
         Some("members") => members(principal).await?,
         Some("gateways") => gateways(principal).await?,
         _ => return Err(http::unsupported_endpoint(&request.head)),
@@ -28,14 +28,14 @@ pub(super) async fn serve(principal: &Principal, request: &Request) -> Result<Re
 }
 
 /// Includes offline nodes: a target that disappears when it breaks raises no alert.
-async fn nodes(principal: &Principal, request: &Request) -> Result<Vec<Value>> {
+async fn nodes(principal: &Principal, request: &Request) -> Result<Response> {
+    let render = |view: &View| {
+        let all = selected(view, request)?.into_iter().flat_map(|namespace| instances(view, namespace));
+        Ok(http::json_list(all.map(|instance| target(&instance))))
+    };
     let view = principal.read(Freshness::BestEffort).await?;
-    let namespaces = selected(&view, request)?;
-    Ok(namespaces
-        .into_iter()
-        .flat_map(|namespace| instances(&view, namespace))
-        .map(|it| target(&it))
-        .collect())
+    let query = format!("prometheus {:?}", request.head.uri.query());
+    Ok(http::rendered_json(principal.render_once(view, query, render).await?.body))
 }
 
 fn target(Instance { node, data, weight, .. }: &Instance<'_>) -> Value {

@@ -267,7 +267,7 @@ impl Authenticator {
             authenticator: Arc::clone(self),
             caller,
             table,
-            state: self.member.config_changes(),
+            state: self.member.access_changes(),
             check_at: None,
         }
     }

@@ -141,17 +141,9 @@ impl Principal {
         self.wait::<role::Read>(&filter, since, wait).await
     }
 
-    /// As [`Principal::wait_for_nodes`], for the configuration that the caller may read.
-    pub async fn wait_for_config(&self, since: Revision, wait: Duration) -> Result<bool> {
-        self.wait::<role::Config>(&self.caller.config_filter(), since, wait).await
-    }
-
-    /// As [`Principal::wait_for_config`], for at least the readable keys that start with `prefix`.
-    pub async fn wait_for_keys(&self, prefix: &str, since: Revision, wait: Duration) -> Result<bool> {
-        // Waking up must not reveal a key that the caller may not read.
-        let narrow = prefix.parse().ok().filter(|_| self.caller.may_read_key(prefix));
-        let filter =
-            narrow.map_or_else(|| self.caller.config_filter(), |prefix| FeedFilter::config_keys([prefix]));
+    /// As [`Principal::wait_for_nodes`], for the readable keys that start with one of these prefixes.
+    pub async fn wait_for_keys(&self, prefixes: &[&str], since: Revision, wait: Duration) -> Result<bool> {
+        let filter = self.caller.config_filter().within(prefixes.iter().copied());
         self.wait::<role::Config>(&filter, since, wait).await
     }
 

@@ -4,7 +4,9 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use kenger_cluster::read_pool::ReadPool;
-use kenger_cluster::state::{Actor, AddressClaim, Command, Declared, NodeRecord, NodeSpec, Schema};
+use kenger_cluster::state::{
+    Actor, AddressClaim, Command, Declared, KnownNodes, NodeRecord, NodeSpec, Schema,
+};
 use kenger_cluster::{FeedFilter, Subscription};
 use kenger_types::api::NodeAddress;
 use kenger_types::cluster::MemberAddress;
@@ -36,6 +38,11 @@ impl Registry {
     /// Returns the member's own state, with all namespaces. `None` until it has caught up for the first time.
     pub fn view(&self) -> Option<View> {
         self.0.has_been_ready().then(|| View::new(self.0.member().state(), None))
+    }
+
+    /// Returns the nodes of [`Registry::view`].
+    pub fn known_nodes(&self) -> Option<KnownNodes> {
+        self.0.has_been_ready().then(|| KnownNodes::of(&self.0.member().state()))
     }
 
     pub fn subscribe(&self, after: Revision, filter: FeedFilter) -> Subscription {

@@ -65,6 +65,11 @@ impl View {
         self.state.departed_nodes_of(id)
     }
 
+    /// Returns whether a registered or departed node has an operator's weight above 0.
+    pub fn has_operator_weights(&self, namespace: &NamespaceRecord) -> bool {
+        self.state.has_operator_weights(namespace.id)
+    }
+
     /// Returns a registered node.
     pub fn node(&self, NodeAddress { ns, host, port }: &NodeAddress) -> Option<&Arc<NodeRecord>> {
         self.state.node(ns, host, *port).filter(|_| self.allows(ns))
@@ -94,10 +99,10 @@ impl View {
     /// The caller may read no configuration at all.
     pub fn configs(&self, prefix: &ConfigKey) -> Result<Vec<&ConfigRecord>> {
         self.caller.as_ref().map(Caller::check_config).transpose()?;
-        let is_wanted = |key: &str| {
-            key.starts_with(prefix.as_str()) && self.caller.as_ref().is_none_or(|it| it.may_read_key(key))
-        };
-        Ok(self.state.config().map(Arc::as_ref).filter(|record| is_wanted(record.key.as_str())).collect())
+        let records = self.state.config_with_prefix(prefix.as_str()).map(Arc::as_ref);
+        let may_read =
+            |key: &ConfigKey| self.caller.as_ref().is_none_or(|caller| caller.may_read_key(key.as_str()));
+        Ok(records.filter(|record| may_read(&record.key)).collect())
     }
 
     fn allows(&self, namespace: &NamespaceName) -> bool {

@@ -1,10 +1,11 @@
 //! Lists and changes the entries of the configuration.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use kenger_cluster::state::{Command, ConfigRecord, Output, Rejection};
 use kenger_cluster::turns::Turn;
-use kenger_cluster::{Committed, ProposeError};
+use kenger_cluster::{Committed, FeedFilter, ProposeError};
 use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate};
 use kenger_types::config::{API_TOKENS, ConfigEntry, ConfigValue, ValueType};
 use kenger_types::limits::{CONFIG_MAX_BYTES, CONFIG_MAX_ENTRIES};
@@ -29,6 +30,9 @@ pub(crate) struct ListQuery {
     /// Only entries whose key contains this text.
     #[serde(default)]
     pub(crate) key: String,
+    /// Only entries whose key starts with this text.
+    #[serde(default)]
+    pub(crate) prefix: String,
     /// Default: 1.
     #[schemars(range(min = 1))]
     pub(crate) page: Option<u64>,
@@ -55,9 +59,10 @@ pub(crate) async fn list(api: &Api, caller: &Authorized<role::Config>, query: Li
     let page_size = in_range("page_size", query.page_size.unwrap_or(PAGE_SIZE_DEFAULT), CONFIG_MAX_ENTRIES)?;
     let size = usize::try_from(page_size).unwrap_or(usize::MAX);
     let skipped = usize::try_from(page - 1).unwrap_or(usize::MAX).saturating_mul(size);
+    let filter = caller.config_filter().within([query.prefix.as_str()]);
 
     Ok(read(api, query.consistency).await?.map(|state| {
-        let readable = state.config().filter(|record| caller.may_read_key(record.key.as_str()));
+        let readable = filter.config_in(&state).filter(|record| caller.may_read_key(record.key.as_str()));
         let mut found: Vec<_> = readable.filter(|record| record.key.as_str().contains(text)).collect();
         // kengerkit looks for a key among the first 100 results of a search for it.
         found.sort_by_key(|record| record.key.as_str() != text);
@@ -65,7 +70,7 @@ pub(crate) async fn list(api: &Api, caller: &Authorized<role::Config>, query: Li
         let total = found.len();
         let records: Vec<_> = found.into_iter().skip(skipped).take(size).cloned().collect();
         let items = List::new(records.into_iter().map(|record| record.view()));
-        Page { total, page, page_size, items, readable_prefixes: caller.config_filter().key_prefixes() }
+        Page { total, page, page_size, items, readable_prefixes: filter.key_prefixes() }
     }))
 }
 
@@ -81,7 +86,7 @@ pub(crate) async fn add(
     caller: &Authorized<role::Config>,
     ConfigAdd { key, value, value_type, description }: ConfigAdd,
 ) -> Result<At<ConfigEntry>> {
-    let value = checked(api, caller, &key, value_type, value).await?;
+    let value = checked(api, caller, &key, value_type, Cow::Owned(value)).await?;
     let description = description.unwrap_or_default();
     let _turn = check_share(api, caller, &key, &value, &description).await?;
     change(api, caller, Command::AddConfig { key, value, description }).await
@@ -98,7 +103,7 @@ pub(crate) async fn update(
     loop {
         let before = find(api, caller, id, key.as_ref()).await?;
         let value_type = value_type.unwrap_or(before.value.value_type());
-        let value = value.clone().unwrap_or_else(|| before.value.value());
+        let value = value.as_ref().map_or_else(|| Cow::Owned(before.value.value()), Cow::Borrowed);
         let value = checked(api, caller, &before.key, value_type, value).await?;
         let new_description = description.as_ref().unwrap_or(&before.description);
         let _turn = check_share(api, caller, &before.key, &value, new_description).await?;
@@ -143,27 +148,34 @@ pub(super) async fn check_share(
     let turn = api.limits.config_turn(caller).await;
     let state = current_state(api, caller).await?;
 
-    let check = |unit: &str, max: u64, size: fn(&ConfigKey, &ConfigValue, &Description) -> usize| {
-        let size_of = |entry: &Arc<ConfigRecord>| size(&entry.key, &entry.value, &entry.description);
-        let before = state.config_entry(key.as_str()).map_or(0, size_of);
-        let more = size(key, value, description).saturating_sub(before);
+    // No prefix tells which keys were written by such a grant, so all count.
+    let own_keys =
+        if caller.is_granted(key) { FeedFilter::config() } else { FeedFilter::config_keys(prefixes.clone()) };
 
-        // No prefix tells which keys were written by such a grant, so all count.
-        let own = state.config().filter(|entry| {
-            caller.is_granted(key) || prefixes.iter().any(|prefix| prefix.covers(entry.key.as_str()))
-        });
-        let own = own.map(size_of).sum::<usize>() + more;
-        let free = (max as usize).saturating_sub(state.config().map(size_of).sum::<usize>() + more);
-        if more == 0 || is_fair_share(own, free) {
-            return Ok(());
-        }
-        Err(Rejection::ConfigFull(format!(
-            "{max} {unit}, and the keys of the token {:?} would take {own} and leave too few to others",
-            caller.name()
-        )))
-    };
-    check("entries", CONFIG_MAX_ENTRIES, |_, _, _| 1)?;
-    check("bytes", CONFIG_MAX_BYTES, ConfigRecord::bytes_of)?;
+    let check =
+        |unit: &str, used: u64, max: u64, size: fn(&ConfigKey, &ConfigValue, &Description) -> usize| {
+            let size_of = |entry: &Arc<ConfigRecord>| size(&entry.key, &entry.value, &entry.description);
+            let before = state.config_entry(key.as_str()).map_or(0, size_of);
+            let more = size(key, value, description).saturating_sub(before);
+            let used = used as usize + more;
+            let free = (max as usize).saturating_sub(used);
+            // Until the store is nearly full, the token's share need not be counted.
+            if more == 0 || is_fair_share(used, free) {
+                return Ok(());
+            }
+
+            let own = own_keys.config_in(&state).map(size_of).sum::<usize>() + more;
+            if is_fair_share(own, free) {
+                return Ok(());
+            }
+            Err(Rejection::ConfigFull(format!(
+                "{max} {unit}, and the keys of the token {:?} would take {own} and leave too few to others",
+                caller.name()
+            )))
+        };
+    let (entries, bytes) = state.config_usage();
+    check("entries", entries, CONFIG_MAX_ENTRIES, |_, _, _| 1)?;
+    check("bytes", bytes, CONFIG_MAX_BYTES, ConfigRecord::bytes_of)?;
     Ok(Some(turn))
 }
 
@@ -212,11 +224,12 @@ async fn checked(
     caller: &Caller,
     key: &ConfigKey,
     value_type: ValueType,
-    mut value: Value,
+    mut value: Cow<'_, Value>,
 ) -> Result<ConfigValue> {
     caller.check_write_key(key)?;
     if key.as_str() == API_TOKENS {
-        value = api_tokens::hashed(value_type, value).map_err(|e| HttpError::invalid("value", e))?;
+        let hashed = api_tokens::hashed(value_type, value.into_owned());
+        value = Cow::Owned(hashed.map_err(|e| HttpError::invalid("value", e))?);
         let state = current_state(api, caller).await?;
         api_tokens::check_not_issued(&value, &state).map_err(|e| HttpError::invalid("value", e))?;
     }

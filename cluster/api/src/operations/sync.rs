@@ -98,7 +98,7 @@ fn waiting(query: &SyncQuery) -> Result<Option<(Revision, Duration)>> {
 /// Waits until a change after `since` matches the filter. Returns false after `wait`. Returns true immediately if the
 /// feed does not have `since`.
 pub(crate) async fn changed_since(api: &Api, since: Revision, filter: &FeedFilter, wait: Duration) -> bool {
-    // Each revision wakes all subscriptions.
+    // One revision may wake thousands of polls.
     read_pool::enter().await;
 
     let mut subscription = api.member().subscribe(Some(since), filter.clone());

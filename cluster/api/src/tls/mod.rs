@@ -132,7 +132,7 @@ impl Tls {
 
     /// Follows the replicated mode, so that other changes of the state wake no connection.
     pub(crate) async fn follow_mode(&self, member: &Member) {
-        let mut changes = member.config_changes();
+        let mut changes = member.access_changes();
         changes.mark_changed();
         while changes.changed().await.is_ok() {
             let TlsMode { required } = TlsMode::of(&member.state());

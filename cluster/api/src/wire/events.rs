@@ -104,8 +104,7 @@ pub(crate) fn snapshot(cluster_id: ClusterId, state: &Registry, filter: &FeedFil
     }
     if filter.is_config() {
         out.extend_from_slice(br#","config":"#);
-        let wanted = state.config().filter(|record| filter.wants_key(&record.key));
-        list(wanted.map(|record| record.view()), &mut out);
+        list(filter.config_in(state).map(|record| record.view()), &mut out);
     }
     if let Some(prefixes) = filter.key_prefixes() {
         out.extend_from_slice(br#","readable_prefixes":"#);

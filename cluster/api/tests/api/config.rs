@@ -160,6 +160,25 @@ async fn the_feed_of_the_configuration_shows_its_changes_and_the_other_feed_leav
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_prefix_limits_lists_snapshots_and_changes() {
+    let server = one(Options::default()).await;
+    for key in ["my.shop.a", "shop", "shop.a", "shop.b", "shopping"] {
+        add(&server, key, json!(1), "int").await.data();
+    }
+    assert_eq!(keys(&server, "prefix=shop.").await, ["shop.a", "shop.b"]);
+    assert_eq!(keys(&server, "prefix=shop&key=ping").await, ["shopping"]);
+
+    let mut events = Events::open(server.request(Method::GET, "/api/config/watch?prefix=shop.b")).await;
+    let snapshot = events.snapshot().await.data;
+    assert_eq!((snapshot["config"].as_array().unwrap().len(), snapshot.get("readable_prefixes")), (1, None));
+    for key in ["shop.c", "shop.b.c"] {
+        add(&server, key, json!(1), "int").await.data();
+    }
+    assert_eq!(events.expect("change").await.data["config"][0]["entry"]["key"], "shop.b.c");
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_admins_and_tokens_with_an_explicit_permission_see_the_configuration() {
     let allowed = Token { allows_config: true, ..Token::clone(&token("app", Role::Read, &["shop"])) };
     let tokens = vec![

@@ -175,7 +175,7 @@ async fn only_public_kinds_are_visible_and_the_others_leave_no_gap() {
     for (kind, visibility) in
         KINDS.split(',').zip([Visibility::Internal, Visibility::Secret, Visibility::Private])
     {
-        let changes = server.member.config_changes();
+        let changes = server.member.access_changes();
         let write = ResourceWrite {
             key: ResourceKey { kind: kind.parse().unwrap(), name: "a".parse().unwrap() },
             descriptor: Descriptor::new(Scope::Cluster, visibility, Quota { count: 1, bytes: 2 }),

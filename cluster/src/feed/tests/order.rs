@@ -139,6 +139,28 @@ async fn events_of_other_namespaces_are_skipped_and_advance_the_revision() {
 }
 
 #[tokio::test]
+async fn a_waiting_subscriber_sleeps_through_other_events_even_beyond_the_ring() {
+    let mut publisher = Publisher::new(10);
+    let mut subscription = publisher.hub.subscribe(Some(Revision(0)), filter("a"));
+    assert_eq!(expect_up_to_date(&mut subscription).await, Revision(0));
+
+    // An unwanted event that woke it would give `UpToDate`.
+    let waiting = tokio::spawn(async move { (expect_event(&mut subscription).await, subscription) });
+    for port in 1..=100 {
+        tokio::task::yield_now().await;
+        publisher.register("b", port);
+    }
+    publisher.register("a", 1);
+    let (revision, mut subscription) = waiting.await.unwrap();
+    assert_eq!(revision, Revision(101));
+
+    publisher.register("b", 101);
+    tokio::task::yield_now().await;
+    subscription.skip_unwanted();
+    assert_eq!(subscription.revision(), Revision(102));
+}
+
+#[tokio::test]
 async fn an_event_with_one_selected_change_is_delivered() {
     let mut publisher = Publisher::new(100);
     publisher.register("a", 1);

@@ -77,7 +77,10 @@ fn random_command(random: &mut SmallRng) -> Command {
 async fn subscribers_at_any_speed_end_with_an_exact_copy_of_the_state() {
     let hub = Arc::new(Hub::new(Arc::default(), 150, Workers::Threads));
     let last = Arc::new(AtomicU64::new(u64::MAX));
-    let filters = [FeedFilter::all(), filter("a"), FeedFilter::namespaces([name("b"), name("c")])];
+    // Only a wanted event ends a wait.
+    let until_the_end =
+        |names: &[&str]| FeedFilter::namespaces(names.iter().copied().chain(["the-end"]).map(name));
+    let filters = [FeedFilter::all(), until_the_end(&["a"]), until_the_end(&["b", "c"])];
     let followers: Vec<_> = (0..SUBSCRIBERS)
         .map(|seed| {
             let filter = filters[seed as usize % filters.len()].clone();

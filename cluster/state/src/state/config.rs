@@ -1,5 +1,6 @@
 //! The configuration store.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -35,6 +36,11 @@ impl ConfigStore {
     /// Returns all entries, ordered by key.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<ConfigRecord>> {
         self.entries.values()
+    }
+
+    pub(crate) fn with_prefix(&self, prefix: &str) -> impl Iterator<Item = &Arc<ConfigRecord>> {
+        let from = self.entries.range::<_, str>((Bound::Included(prefix), Bound::Unbounded));
+        from.take_while(move |(key, _)| key.as_str().starts_with(prefix)).map(|(_, record)| record)
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<&Arc<ConfigRecord>> {

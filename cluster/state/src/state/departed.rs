@@ -7,7 +7,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use kenger_types::{NamespaceId, NodeId};
 
-use super::keys::{AddressKey, NamespaceEdge, NodeKey};
+use super::keys::{AddressKey, NamespaceEdge, NodeKey, differences};
 use crate::record::NodeRecord;
 
 /// The time for which the record of a departed node is kept, measured by the state's age.
@@ -76,6 +76,7 @@ struct Totals {
     nodes: u64,
     metadata_bytes: u64,
     expired_weight: u64,
+    operator_weights: u64,
 }
 
 impl Totals {
@@ -135,6 +136,16 @@ impl DepartedNodes {
         self.totals.get(&ns_id).map_or(0, |totals| totals.expired_weight)
     }
 
+    /// Returns how many records of a namespace have an operator's weight above 0.
+    pub(crate) fn operator_weights(&self, ns_id: NamespaceId) -> u64 {
+        self.totals.get(&ns_id).map_or(0, |totals| totals.operator_weights)
+    }
+
+    /// Returns the records that differ from those `before`, in both versions.
+    pub(crate) fn differences<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = &'a Departed> {
+        differences(&before.nodes, &self.nodes)
+    }
+
     /// Returns the oldest record.
     pub(crate) fn oldest(&self) -> Option<&Departed> {
         self.by_id(self.by_age.get_min()?.1)
@@ -153,6 +164,7 @@ impl DepartedNodes {
         totals.nodes += 1;
         totals.metadata_bytes += departed.node.metadata_bytes();
         totals.expired_weight += departed.expired_weight();
+        totals.operator_weights += u64::from(departed.node.has_operator_weight());
         self.nodes.insert(key, departed);
     }
 
@@ -167,6 +179,7 @@ impl DepartedNodes {
             totals.nodes -= 1;
             totals.metadata_bytes -= departed.node.metadata_bytes();
             totals.expired_weight -= departed.expired_weight();
+            totals.operator_weights -= u64::from(departed.node.has_operator_weight());
             if totals.nodes == 0 {
                 self.totals.remove(&key.ns_id);
             }

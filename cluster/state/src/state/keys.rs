@@ -5,9 +5,24 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::{Range, RangeInclusive};
 
 use equivalent::{Comparable, Equivalent};
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
 use kenger_types::{Host, NamespaceId, Port};
 
 use crate::record::NodeRecord;
+
+/// Returns the values that only one of two maps has under their key. It skips what the maps share, so it takes little time if one
+/// is a changed clone of the other.
+pub(super) fn differences<'a, K: Ord, V: PartialEq>(
+    before: &'a OrdMap<K, V>,
+    after: &'a OrdMap<K, V>,
+) -> impl Iterator<Item = &'a V> {
+    let versions = before.diff(after).flat_map(|item| match item {
+        DiffItem::Add(_, value) | DiffItem::Remove(_, value) => [Some(value), None],
+        DiffItem::Update { old: (_, old), new: (_, new) } => [Some(old), Some(new)],
+    });
+    versions.flatten()
+}
 
 /// Orders nodes by namespace, so that the nodes of a namespace are a range.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,6 +6,7 @@ mod config;
 mod deleted_namespaces;
 mod departed;
 mod keys;
+mod known_nodes;
 mod resources;
 mod versions;
 
@@ -13,6 +14,7 @@ pub use deleted_namespaces::{DELETED_NAMESPACE_KEPT_MS, DELETED_NAMESPACES_MAX};
 pub use departed::{DEPARTED_KEPT_MS, DEPARTED_MAX_METADATA_BYTES, DEPARTED_MAX_NODES};
 pub(crate) use departed::{Departed, StateAge};
 pub(crate) use keys::NodeKey;
+pub use known_nodes::KnownNodes;
 pub(crate) use resources::Resources;
 
 use std::sync::Arc;
@@ -79,6 +81,7 @@ struct NamespaceEntry {
 struct Counts {
     nodes: u64,
     online: u64,
+    operator_weights: u64,
     metadata_bytes: u64,
     digest: FeedDigest,
 }
@@ -87,12 +90,14 @@ impl Counts {
     fn of(node: &NodeRecord) -> Self {
         let online = u64::from(node.status == NodeStatus::Online);
         let digest = FeedDigest::of_node(node.id, node.mod_revision);
-        Self { nodes: 1, online, metadata_bytes: node.metadata_bytes(), digest }
+        let operator_weights = u64::from(node.has_operator_weight());
+        Self { nodes: 1, online, operator_weights, metadata_bytes: node.metadata_bytes(), digest }
     }
 
     fn replace(&mut self, before: Self, after: Self) {
         self.nodes = self.nodes + after.nodes - before.nodes;
         self.online = self.online + after.online - before.online;
+        self.operator_weights = self.operator_weights + after.operator_weights - before.operator_weights;
         self.metadata_bytes = self.metadata_bytes + after.metadata_bytes - before.metadata_bytes;
         self.digest = self.digest.plus(after.digest).minus(before.digest);
     }
@@ -319,6 +324,16 @@ impl State {
         self.config.iter()
     }
 
+    /// Returns the entries whose key starts with `prefix`, ordered by key.
+    pub fn config_with_prefix(&self, prefix: &str) -> impl Iterator<Item = &Arc<ConfigRecord>> {
+        self.config.with_prefix(prefix)
+    }
+
+    /// Returns the number of configuration entries and their size, in O(1).
+    pub fn config_usage(&self) -> (u64, u64) {
+        (self.config.len(), self.config.bytes())
+    }
+
     /// Returns the configuration entry with this key.
     pub fn config_entry(&self, key: &str) -> Option<&Arc<ConfigRecord>> {
         self.config.get(key)
@@ -374,14 +389,20 @@ impl State {
         self.namespaces.get(&id).map_or((0, 0), |entry| (entry.counts.nodes, entry.counts.online))
     }
 
+    /// Returns whether a registered or departed node of a namespace has an operator's weight above 0, in O(1).
+    pub fn has_operator_weights(&self, id: NamespaceId) -> bool {
+        self.namespaces.get(&id).is_some_and(|entry| entry.counts.operator_weights > 0)
+            || self.departed.operator_weights(id) > 0
+    }
+
     /// Returns the number of all nodes and how many of them are online, in O(1).
     pub fn total_counts(&self) -> (u64, u64) {
         (self.total.nodes, self.total.online)
     }
 
-    /// Returns the digest of the namespaces that a subscriber `wants`, and of their nodes.
-    pub fn feed_digest(&self, wants: impl Fn(&NamespaceName) -> bool) -> FeedDigest {
-        let entries = self.namespaces.values().filter(|entry| wants(&entry.record.name));
+    /// Returns the digest of these namespaces and of their nodes.
+    pub fn feed_digest<'a>(&self, namespaces: impl Iterator<Item = &'a Arc<NamespaceRecord>>) -> FeedDigest {
+        let entries = namespaces.filter_map(|namespace| self.namespaces.get(&namespace.id));
         entries.fold(FeedDigest::default(), |sum, NamespaceEntry { record, counts }| {
             sum.plus(FeedDigest::of_namespace(record.id, record.mod_revision)).plus(counts.digest)
         })

@@ -5,10 +5,10 @@
 mod history;
 mod replica;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use history::{QUOTA, RESOURCE_KINDS, Step, proposal};
-use kenger_state::{Command, LeaseEffect, Proposal, Schema, State, since};
+use kenger_state::{Command, KnownNodes, LeaseEffect, Proposal, Schema, State, since};
 use kenger_types::{NodeStatus, Revision};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -118,8 +118,27 @@ proptest! {
             if let Some(replica) = &mut replica {
                 replica.apply_all(&applied);
                 prop_assert_eq!(&*replica, &Replica::of(&state));
-                prop_assert_eq!(replica.digest(), state.feed_digest(|_| true));
+                prop_assert_eq!(replica.digest(), state.feed_digest(state.namespaces()));
             }
+        }
+    }
+
+    #[test]
+    fn the_changed_nodes_keep_an_index_current((state, steps) in histories()) {
+        let mut state = state;
+        let mut known = KnownNodes::default();
+        let mut index = BTreeMap::new();
+        for (at_ms, step) in &steps {
+            state.apply(&proposal(&state, step, *at_ms));
+            let before = std::mem::replace(&mut known, KnownNodes::of(&state));
+            for id in known.changed_since(&before) {
+                index.remove(&id);
+                index.extend(known.get(id).map(|node| (id, node.clone())));
+            }
+
+            let expired = state.namespaces().flat_map(|namespace| state.expired_nodes_of(namespace.id));
+            let all: BTreeMap<_, _> = state.nodes().chain(expired).map(|node| (node.id, node.clone())).collect();
+            prop_assert_eq!(&index, &all);
         }
     }
 
@@ -133,6 +152,8 @@ proptest! {
         prop_assert_eq!(state.namespace_count(), state.namespaces().count() as u64);
         let mut of_namespaces = 0;
         for namespace in state.namespaces() {
+            let mut known = state.nodes_of(namespace.id).chain(state.departed_nodes_of(namespace.id));
+            prop_assert_eq!(state.has_operator_weights(namespace.id), known.any(|node| node.has_operator_weight()));
             prop_assert_eq!(state.counts(namespace.id), recounted(state.nodes_of(namespace.id)));
             prop_assert_eq!(state.namespace(&namespace.name), Some(namespace));
             prop_assert_eq!(state.namespace_by_id(namespace.id), Some(namespace));

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::wire::Encoded;
 use crate::nacos::clock::Clock;
-use crate::nacos::config::ConfigName;
+use crate::nacos::config::{ConfigName, Hashes};
 use crate::nacos::service::{Selection, Service, ServiceInfo};
 
 /// Minimum time between two rounds of pushes. Changes are gathered meanwhile.
@@ -132,6 +132,7 @@ type Dependencies = HashMap<Topic, HashSet<Topic>>;
 
 pub(super) struct Subscribers {
     pub(super) clock: Clock,
+    pub(super) hashes: Hashes,
     by_topic: Mutex<HashMap<Topic, HashMap<Arc<Subscription>, Outboxes>>>,
     changed: Mutex<HashSet<Topic>>,
     /// The connections that get a push although nothing has changed.
@@ -143,6 +144,7 @@ impl Subscribers {
     pub(super) fn new(registry: Registry) -> Self {
         Self {
             clock: Clock::new(registry),
+            hashes: Hashes::default(),
             by_topic: Mutex::default(),
             changed: Mutex::default(),
             requested: Mutex::default(),

@@ -12,7 +12,7 @@ use tonic::Status;
 use super::push::Subscription;
 use super::session::{Session, is_transient};
 use super::wire::{Encoded, Payload};
-use crate::nacos::config::{self, ConfigName, Listened, Publication};
+use crate::nacos::config::{ConfigName, Listened, Publication};
 use crate::nacos::http::{LISTEN_MAX_CONFIGS, NO_TOKEN, explain_token};
 use crate::nacos::naming::InstanceDefinition;
 use crate::nacos::service::{self, Service};
@@ -330,7 +330,7 @@ impl Call<'_> {
         // Read after subscribing, so that no change is missed.
         let view = self.principal.read(Freshness::Stale).await?;
         let listened = if request.listen == Some(false) { &[] } else { &listened[..] };
-        Ok(json!({"changedConfigs": config::changed(&view, listened)?}))
+        Ok(json!({"changedConfigs": self.session.subscribers.hashes.changed(&view, listened)?}))
     }
 }
 

@@ -119,7 +119,7 @@ impl Session {
 
     /// Clients that do not negotiate abilities do not know the acknowledgement.
     fn acknowledge_setup(&self, setup: &Payload) {
-        let setup: serde_json::Value = serde_json::from_slice(&setup.body.value).unwrap_or_default();
+        let setup = crate::http::json_value("", &setup.body.value).unwrap_or_default();
         let _ = self.set_up.set(setup["clientVersion"].as_str().is_some_and(service::ignores_empty_lists));
         if !setup["abilityTable"].is_null() {
             let abilities = json!({"abilityTable": {"supportPersistentInstanceByGrpc": true}});

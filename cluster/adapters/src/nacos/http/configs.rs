@@ -5,13 +5,13 @@ use std::time::Duration;
 use axum::http::HeaderValue;
 use axum::response::Response;
 use kenger_api::adapter::{Freshness, Result};
-use kenger_types::ApiError;
+use kenger_types::{ApiError, ConfigKey};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{Call, LISTEN_MAX_CONFIGS, header};
 use crate::http::{self, parsed};
-use crate::nacos::config::{self, ConfigName, Listened, Publication};
+use crate::nacos::config::{ConfigName, Hashes, Listened, Publication};
 
 const LISTEN_WAIT_DEFAULT: Duration = Duration::from_secs(30);
 const LISTEN_WAIT_MAX: Duration = Duration::from_secs(300);
@@ -82,7 +82,7 @@ impl Call<'_> {
     }
 
     /// Waits until one of the configurations differs from the client's, and names those that do.
-    pub(super) async fn listen(&self) -> Result<Response> {
+    pub(super) async fn listen(&self, hashes: &Hashes) -> Result<Response> {
         let listened = listened(self.params.required("Listening-Configs")?)?;
         let wait = header(self.headers, "Long-Pulling-Timeout")
             .map(|ms| parsed("Long-Pulling-Timeout", ms))
@@ -92,10 +92,12 @@ impl Call<'_> {
         let deadline = Instant::now()
             + if is_immediate { Duration::ZERO } else { wait.saturating_sub(LISTEN_WAIT_MARGIN) };
 
+        let keys = listened.iter().map(|listened| listened.name.key()).collect::<Result<Vec<_>>>()?;
+        let keys: Vec<_> = keys.iter().map(ConfigKey::as_str).collect();
         let mut checked = None;
         loop {
             let view = self.principal.read_for_poll(Freshness::BestEffort).await?;
-            let changed = config::changed(&view, &listened)?;
+            let changed = hashes.changed(&view, &listened)?;
             let revision = view.revision();
             drop(view);
             // Only a stopping member ends a wait without a new revision.
@@ -106,7 +108,7 @@ impl Call<'_> {
             checked = Some(revision);
             if !self
                 .principal
-                .wait_for_config(revision, deadline.saturating_duration_since(Instant::now()))
+                .wait_for_keys(&keys, revision, deadline.saturating_duration_since(Instant::now()))
                 .await?
             {
                 return Ok(changed_response(&[]));

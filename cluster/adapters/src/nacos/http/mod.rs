@@ -13,6 +13,7 @@ use kenger_types::{ApiError, ErrorCode};
 use serde_json::{Value, json};
 
 use super::clock::Clock;
+use super::config::Hashes;
 use crate::http::{self, Params};
 use crate::parameters;
 
@@ -29,11 +30,12 @@ pub(super) const LISTEN_MAX_CONFIGS: usize = 3_000;
 pub(crate) struct Nacos {
     registry: Registry,
     clock: Clock,
+    hashes: Hashes,
 }
 
 impl Nacos {
     pub(crate) fn new(registry: Registry) -> Self {
-        Self { clock: Clock::new(registry.clone()), registry }
+        Self { clock: Clock::new(registry.clone()), hashes: Hashes::default(), registry }
     }
 
     /// Responds to health probes, which need no token, as in Nacos.
@@ -113,7 +115,7 @@ fn v2_code(error: &ApiError) -> u32 {
 
 async fn serve(nacos: &Nacos, Request { head, body, connection }: &Request, path: &str) -> Result<Response> {
     let (version, endpoint) = path.split_once('/').unwrap_or_default();
-    let params = Params::of_query(head).with_form(body);
+    let params = Params::of_query(head)?.with_form(body)?;
     if LOGIN_PATHS.contains(&path) {
         let password = params.get("password");
         let principal =
@@ -140,7 +142,8 @@ async fn serve(nacos: &Nacos, Request { head, body, connection }: &Request, path
     let token = token.filter(|token| *token != NO_TOKEN).or(bearer);
     let principal = connection.resume(token, &head.headers, "nacos").await.map_err(explain_token)?;
 
-    let selector = params.get("selector").and_then(|json| json.parse::<Value>().ok()).unwrap_or_default();
+    let selector = params.get("selector").and_then(|json| http::json_value("selector", json.as_bytes()).ok());
+    let selector = selector.unwrap_or_default();
     let given = params.iter().map(|(name, value)| {
         (name, selector["type"].as_str().filter(|_| name == "selector").unwrap_or(value))
     });
@@ -168,7 +171,7 @@ async fn serve(nacos: &Nacos, Request { head, body, connection }: &Request, path
         ("DELETE", "cs/configs" | "cs/config") => {
             call.config_name().remove(&call.principal).await.map(|()| true.into())
         }
-        ("POST", "cs/configs/listener") => return call.listen().await,
+        ("POST", "cs/configs/listener") => return call.listen(&nacos.hashes).await,
         _ => Err(http::unsupported_endpoint(head)),
     };
     Ok(call.respond(data?))

@@ -71,7 +71,8 @@ pub(crate) async fn watch_config(
     caller: &Authorized<role::Config>,
     request: Http<ConfigWatchQuery>,
 ) -> Result<Feed, HttpError> {
-    open(api.clone(), Caller::clone(caller), request, caller.config_filter()).await.map(Feed)
+    let filter = caller.config_filter().within([request.input.prefix.as_str()]);
+    open(api.clone(), Caller::clone(caller), request, filter).await.map(Feed)
 }
 
 async fn open(

@@ -219,6 +219,7 @@ impl EventStream {
             self.bookmark_due = Instant::now() + BOOKMARK_INTERVAL;
             return COMMENT;
         }
+        self.subscription.skip_unwanted();
         self.bookmark(self.subscription.revision(), false)
     }
 
@@ -234,7 +235,7 @@ impl EventStream {
             member_id: self.api.member().id(),
             leader: self.api.member().leadership().leader,
             wants_report,
-            digest: has_digest.then(|| state.feed_digest(|namespace| filter.wants(namespace))),
+            digest: has_digest.then(|| state.feed_digest(filter.namespaces_in(&state))),
         };
         let mut extension = BookmarkExtension::default();
         if has_digest {
