@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import random
 from collections import Counter
 from pathlib import Path
 from types import SimpleNamespace
@@ -150,3 +151,28 @@ def test_wrong_arguments_are_rejected(registry):
             client.discover(name)
     with pytest.raises(TypeError, match="async for"):
         client.config.watch(on_change=callback)
+
+
+def test_a_changed_view_picks_as_a_new_one_does():
+    seeded = random.Random(1)
+    namespace = {"name": "web", "split": {"shares": {"v1": 75, "v2": 25}}}
+    nodes = {}
+    view = discovery._apply(None, {"namespaces": [namespace], "nodes": []})
+    for node_id in range(1, 600):
+        port = seeded.randrange(1, 200)
+        changes = [{"type": "node_deleted", "id": nodes.pop(port)["id"]}] if port in nodes else []
+        if seeded.random() < 0.7:
+            given = {"port": port, "weight": seeded.randrange(3), "version": seeded.choice(["v1", "v2", "v3"])}
+            nodes[port] = wire_node(given) | {"id": node_id}
+            changes.append({"type": "node_put", "node": nodes[port]})
+        view = discovery._apply(view, {"changes": changes})
+
+    weights = Counter()
+    for node in nodes.values():
+        weights[node["metadata"]["version"]] += node["weight"]
+    picks = Counter(view.balancer.pick((n + 0.5) / PICKS).port for n in range(PICKS))
+    assert set(picks) <= set(nodes)
+    for port, node in nodes.items():
+        version = node["metadata"]["version"]
+        share = namespace["split"]["shares"].get(version, 0) / 100
+        assert picks[port] == pytest.approx(PICKS * share * node["weight"] / weights[version], abs=1)

@@ -15,6 +15,10 @@ from ._feed import Json
 
 #: In a split, it stands for all versions that are not listed.
 OTHER_VERSIONS = "*"
+#: The nodes are divided into this many parts by their addresses, and a change rebuilds only the parts that it affects.
+SHARDS = 48
+
+_Address = tuple[str, int]
 
 
 @dataclass(frozen=True)
@@ -66,8 +70,39 @@ class _Standing(enum.IntEnum):
     WITHHELD = enum.auto()
 
 
-class _Candidate(NamedTuple):
-    node: Node
+class _Kind(NamedTuple):
+    """What decides whether a node serves, and which share it divides."""
+
+    version: str
+    is_online: bool
+    is_draining: bool
+
+
+class _Group(NamedTuple):
+    """Nodes of one kind, with the running totals of their weights."""
+
+    kind: _Kind
+    nodes: list[Node]
+    bounds: list[int]
+
+
+class _Shard:
+    """Some of a namespace's nodes. Never changed, so that balancers can share it."""
+
+    def __init__(self, nodes: dict[_Address, Node]) -> None:
+        self.nodes = nodes
+        by_kind: dict[tuple[str, bool, bool], list[Node]] = {}
+        for node in nodes.values():
+            if node.weight > 0:
+                by_kind.setdefault((node.version, node.is_online, node.is_draining), []).append(node)
+
+        self.groups = [
+            _Group(_Kind(*kind), same, list(itertools.accumulate(node.weight for node in same)))
+            for kind, same in by_kind.items()
+        ]
+
+
+class _Role(NamedTuple):
     #: Only the nodes with the lowest rank serve. Unlike a gateway, a client has no health checks that could show that
     #: an offline node is alive, so it prefers any online one.
     rank: tuple[_Standing, bool, bool]
@@ -77,42 +112,67 @@ class _Candidate(NamedTuple):
 
 
 class Balancer:
-    """The nodes that serve, and their parts of the picks."""
+    """The nodes that serve, and their parts of the picks. Never changed."""
 
-    def __init__(self, namespace: Json, nodes: Iterable[Node]) -> None:
-        candidates = [_candidate(node, namespace) for node in nodes if node.weight > 0]
-        candidates = [it for it in candidates if it.rank[0] != _Standing.WITHHELD]
-        best = min((it.rank for it in candidates), default=None)
-        candidates = [it for it in candidates if it.rank == best]
+    def __init__(self, namespace: Json, shards: Optional[dict[int, _Shard]] = None) -> None:
+        self._shards = shards or {}
+        groups = [group for shard in self._shards.values() for group in shard.groups]
+        roles = {kind: _role(kind, namespace) for kind in {group.kind for group in groups}}
+        best = min((role.rank for role in roles.values() if role.rank[0] != _Standing.WITHHELD), default=None)
+        self._groups = [group for group in groups if roles[group.kind].rank == best]
 
+        weighed = [(roles[group.kind], group.bounds[-1]) for group in self._groups]
         pool_weights: Counter[Optional[str]] = Counter()
-        for it in candidates:
-            pool_weights[it.pool] += it.node.weight
+        for role, weight in weighed:
+            pool_weights[role.pool] += weight
+        parts = (role.share * weight / pool_weights[role.pool] for role, weight in weighed)
+        self._bounds = list(itertools.accumulate(parts, initial=0.0))
 
-        self._nodes = [it.node for it in candidates]
-        self._bounds = list(
-            itertools.accumulate(it.share * it.node.weight / pool_weights[it.pool] for it in candidates)
-        )
+    def changed(self, namespace: Json, removed: Iterable[Node], added: Iterable[Node] = ()) -> "Balancer":
+        """Returns the balancer without the addresses of some nodes, and then with others."""
+        copies: dict[int, dict[_Address, Node]] = {}
+
+        def nodes_beside(node: Node) -> dict[_Address, Node]:
+            index = hash((node.host, node.port)) % SHARDS
+            if index not in copies:
+                copies[index] = dict(self._shards[index].nodes) if index in self._shards else {}
+            return copies[index]
+
+        for node in removed:
+            nodes_beside(node).pop((node.host, node.port), None)
+        for node in added:
+            nodes_beside(node)[node.host, node.port] = node
+        return Balancer(namespace, {**self._shards, **{index: _Shard(nodes) for index, nodes in copies.items()}})
+
+    @property
+    def has_weight(self) -> bool:
+        """Whether any node has a weight above 0, even one that must not serve."""
+        return any(shard.groups for shard in self._shards.values())
 
     def pick(self, point: float) -> Optional[Node]:
         """Returns the node at a `point` from 0 to 1."""
-        if not self._nodes:
+        if not self._groups:
             return None
-        return self._nodes[bisect.bisect(self._bounds, point * self._bounds[-1], hi=len(self._nodes) - 1)]
+        position = point * self._bounds[-1]
+        index = bisect.bisect(self._bounds, position, hi=len(self._groups)) - 1
+        start, end = self._bounds[index : index + 2]
+
+        _, nodes, bounds = self._groups[index]
+        return nodes[bisect.bisect(bounds, (position - start) / (end - start) * bounds[-1], hi=len(nodes) - 1)]
 
 
-def _candidate(node: Node, namespace: Json) -> _Candidate:
+def _role(kind: _Kind, namespace: Json) -> _Role:
     standing = _Standing.HAS_SHARE
     pool = None
     share = 100.0
     if split := namespace.get("split"):
-        entry = node.version if node.version in split["shares"] else OTHER_VERSIONS
+        entry = kind.version if kind.version in split["shares"] else OTHER_VERSIONS
         if split["shares"].get(entry):
             pool = entry
             share = split["shares"][entry]
         else:
-            standing = _standing_of_held(node.version, namespace)
-    return _Candidate(node, (standing, not node.is_online, node.is_draining), pool, share)
+            standing = _standing_of_held(kind.version, namespace)
+    return _Role((standing, not kind.is_online, kind.is_draining), pool, share)
 
 
 def _standing_of_held(version: str, namespace: Json) -> _Standing:

@@ -11,9 +11,9 @@ from .config_watch import ConfigUpdate, ConfigWatch
 from .exceptions import KengerKitError, ValidationError
 from .http import HttpClient
 
-#: Entries of one page when a key is looked up.
+#: Entries of one page when an id is looked up.
 LOOKUP_PAGE = 100
-#: The most pages that are read when a key is looked up.
+#: The most pages that are read when an id is looked up.
 LOOKUP_PAGES_MAX = 100
 #: `set_or_update` starts again at most this often, if other clients change the entry meanwhile.
 RESTARTS_MAX = 5
@@ -47,15 +47,11 @@ class ConfigClient:
 
     def get_detail(self, key: str) -> Optional[dict[str, Any]]:
         """Returns the entry with `id`, `key`, `value`, `value_type` and `description`, or None."""
-        # The registry searches for parts of keys, so the entry can be on a later page.
-        for page in range(1, LOOKUP_PAGES_MAX + 1):
-            found = self.search(key, page=page, page_size=LOOKUP_PAGE)
-            items = found.get("items") or []
-            for item in items:
-                if item.get("key") == key:
-                    return dict(item)
-            if page * LOOKUP_PAGE >= (found.get("total") or 0):
-                break
+        # The registry searches for parts of keys, and lists an exact match first.
+        found = self.search(key, page_size=1)
+        for item in found.get("items") or []:
+            if item.get("key") == key:
+                return dict(item)
         Access.of(found).check_key(key)
         return None
 

@@ -40,7 +40,7 @@ class ConfigWatch(Watch[_State, ConfigUpdate]):
         cache: Optional[Cache] = None,
     ) -> None:
         self._prefix = prefix
-        feed = Feed(http, "/api/config/watch", {})
+        feed = Feed(http, "/api/config/watch", {"prefix": prefix} if prefix else {})
         subject = Subject("the configuration", f"config {prefix}", partial(_apply, prefix), _to_rows, _from_rows)
         super().__init__(subject, feed, cache, http.timeout, partial(_compare, prefix), on_change)
 
@@ -79,7 +79,7 @@ def _apply(prefix: str, previous: Optional[_State], event: Json) -> _State:
     for change in changes:
         if change["type"] == "config_deleted":
             texts.pop(change["key"], None)
-        elif change["entry"]["key"].startswith(prefix):
+        else:
             texts[change["entry"]["key"]] = json.dumps(change["entry"]["value"])
     return _State(texts, previous.access)
 

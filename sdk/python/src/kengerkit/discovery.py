@@ -64,17 +64,15 @@ class Discovery(Watch[_View, list[Node]]):
         """
         view = self._read_for_pick()
 
-        balancer = view.balancer
-        if excluded := {node.address for node in exclude}:
-            balancer = Balancer(view.namespace, (node for node in view.nodes.values() if node.address not in excluded))
+        excluded = list(exclude)
+        balancer = view.balancer.changed(view.namespace, removed=excluded) if excluded else view.balancer
         if node := balancer.pick(_random.random()):
             return node
 
         if not view.namespace:
             raise NoNodeError(f"the namespace {self.namespace!r} does not exist")
         other = "other " if excluded else ""
-        has_withheld = any(node.weight > 0 and node.address not in excluded for node in view.nodes.values())
-        withheld = ", except in a version that is on standby or was rolled back" if has_withheld else ""
+        withheld = ", except in a version that is on standby or was rolled back" if balancer.has_weight else ""
         raise NoNodeError(f"the namespace {self.namespace!r} has no {other}node with a weight above 0{withheld}")
 
     def _read_for_pick(self) -> _View:
@@ -92,25 +90,35 @@ def _apply(view: Optional[_View], event: Json) -> _View:
     if view is None:
         # Silent nodes are left out: only health checks could tell whether they still exist.
         namespace = _with_policy(_extended(next(iter(event["namespaces"]), {}), event), {}, event)
-        nodes = {node["id"]: parse_node(node) for node in event["nodes"]}
-        return _View(namespace, nodes, Balancer(namespace, nodes.values()))
+        return _new_view(namespace, {node["id"]: parse_node(node) for node in event["nodes"]})
 
     namespace = view.namespace
-    nodes = dict(view.nodes)
+    nodes = view.nodes.copy()
+    changed_ids: set[int] = set()
     for change in event["changes"]:
         if change["type"] == "namespace_put":
             namespace = _extended(change["namespace"], event)
         elif change["type"] == "namespace_deleted":
             namespace = {}
+            changed_ids.update(nodes)
             nodes.clear()
         elif change["type"] == "node_put":
             nodes[change["node"]["id"]] = parse_node(change["node"])
+            changed_ids.add(change["node"]["id"])
         elif change["type"] == "node_deleted":
             nodes.pop(change["id"], None)
+            changed_ids.add(change["id"])
         else:
             raise ValueError(f"unknown change {change['type']!r}")
+
     namespace = _with_policy(namespace, view.namespace, event)
-    return _View(namespace, nodes, Balancer(namespace, nodes.values()))
+    removed = (view.nodes[node_id] for node_id in changed_ids if node_id in view.nodes)
+    added = (nodes[node_id] for node_id in changed_ids if node_id in nodes)
+    return _View(namespace, nodes, view.balancer.changed(namespace, removed, added))
+
+
+def _new_view(namespace: Json, nodes: dict[int, Node]) -> _View:
+    return _View(namespace, nodes, Balancer(namespace).changed(namespace, removed=(), added=nodes.values()))
 
 
 def _extended(namespace: Json, event: Json) -> Json:
@@ -135,8 +143,7 @@ def _to_rows(view: _View) -> Iterator[Any]:
 
 def _from_rows(rows: Iterator[Any]) -> _View:
     namespace = next(rows)
-    nodes = {node_id: Node(*fields) for node_id, *fields in rows}
-    return _View(namespace, nodes, Balancer(namespace, nodes.values()))
+    return _new_view(namespace, {node_id: Node(*fields) for node_id, *fields in rows})
 
 
 def _compare(previous: Optional[_View], view: _View) -> Optional[list[Node]]:
