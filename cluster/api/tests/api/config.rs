@@ -168,7 +168,8 @@ async fn a_prefix_limits_lists_snapshots_and_changes() {
     assert_eq!(keys(&server, "prefix=shop.").await, ["shop.a", "shop.b"]);
     assert_eq!(keys(&server, "prefix=shop&key=ping").await, ["shopping"]);
 
-    let mut events = Events::open(server.request(Method::GET, "/api/config/watch?prefix=shop.b")).await;
+    let watch = server.request(Method::GET, "/api/config/watch").header("x-kenger-prefix", "shop%2Eb");
+    let mut events = Events::open(watch).await;
     let snapshot = events.snapshot().await.data;
     assert_eq!((snapshot["config"].as_array().unwrap().len(), snapshot.get("readable_prefixes")), (1, None));
     for key in ["shop.c", "shop.b.c"] {

@@ -4,6 +4,7 @@ import json
 from collections.abc import Iterator
 from functools import partial
 from typing import Any, Callable, NamedTuple, Optional
+from urllib.parse import quote
 
 from ._access import Access, CoveredValues
 from ._cache import Cache
@@ -11,6 +12,9 @@ from ._feed import Feed, Json
 from ._snapshot import Subject
 from ._watch import Watch
 from .http import HttpClient
+
+#: Lets the member leave out all other keys.
+PREFIX_HEADER = "X-Kenger-Prefix"
 
 #: Values by key, as JSON: callers get copies, and `1` differs from `true`.
 _Texts = dict[str, str]
@@ -40,7 +44,7 @@ class ConfigWatch(Watch[_State, ConfigUpdate]):
         cache: Optional[Cache] = None,
     ) -> None:
         self._prefix = prefix
-        feed = Feed(http, "/api/config/watch", {"prefix": prefix} if prefix else {})
+        feed = Feed(http, "/api/config/watch", {}, {PREFIX_HEADER: quote(prefix)})
         subject = Subject("the configuration", f"config {prefix}", partial(_apply, prefix), _to_rows, _from_rows)
         super().__init__(subject, feed, cache, http.timeout, partial(_compare, prefix), on_change)
 
@@ -79,7 +83,7 @@ def _apply(prefix: str, previous: Optional[_State], event: Json) -> _State:
     for change in changes:
         if change["type"] == "config_deleted":
             texts.pop(change["key"], None)
-        else:
+        elif change["entry"]["key"].startswith(prefix):
             texts[change["entry"]["key"]] = json.dumps(change["entry"]["value"])
     return _State(texts, previous.access)
 

@@ -78,6 +78,8 @@ pub mod header {
     /// The kinds of [resources](crate::resource) that a subscriber follows, separated by commas. It is a header
     /// because members of release 0.3 reject unknown parameters.
     pub const RESOURCES: &str = "x-kenger-resources";
+    /// The start of the keys that a watch of the configuration needs, percent-encoded. A member may still send other keys.
+    pub const PREFIX: &str = "x-kenger-prefix";
     /// The milliseconds after which a subscriber wants a comment on an idle stream. The response has the interval in
     /// effect, unless the member is older than release 0.7.
     pub const KEEPALIVE_MS: &str = "x-kenger-keepalive-ms";

@@ -14,6 +14,7 @@ use kenger_types::feed::{
 use kenger_types::limits::FILTER_MAX_KINDS;
 use kenger_types::resource::KindName;
 use kenger_types::{ClusterId, ErrorCode, Extended, Revision};
+use percent_encoding::percent_decode;
 
 use crate::access::{Caller, reader};
 use crate::admission::rejection;
@@ -45,6 +46,8 @@ impl Reply for Feed {
         description.request_header::<Revision>(LAST_EVENT_ID.as_str(), "Takes precedence over `since`.");
         description.request_header::<ClusterId>(header::CLUSTER, "The cluster that the client has followed.");
         description.request_header::<String>(header::RESOURCES, "Kinds of resources, separated by commas.");
+        description
+            .request_header::<String>(header::PREFIX, "The start of configuration keys, percent-encoded.");
         description.request_header::<u64>(header::KEEPALIVE_MS, "Asks for a comment after this idle time.");
         description
             .empty_response(error::documented::REDIRECT, "With `from=leader`: another member is the leader.");
@@ -71,7 +74,10 @@ pub(crate) async fn watch_config(
     caller: &Authorized<role::Config>,
     request: Http<ConfigWatchQuery>,
 ) -> Result<Feed, HttpError> {
-    let filter = caller.config_filter().within([request.input.prefix.as_str()]);
+    let prefix = request.headers.get(header::PREFIX).map_or(&[][..], HeaderValue::as_bytes);
+    let prefix =
+        percent_decode(prefix).decode_utf8().map_err(|error| HttpError::invalid(header::PREFIX, error))?;
+    let filter = caller.config_filter().within([&*prefix]);
     open(api.clone(), Caller::clone(caller), request, filter).await.map(Feed)
 }
 

@@ -32,9 +32,6 @@ pub(crate) struct WatchQuery {
 
 #[derive(Deserialize, JsonSchema)]
 pub(crate) struct ConfigWatchQuery {
-    /// Only keys that start with this text.
-    #[serde(default)]
-    pub(super) prefix: String,
     #[serde(default)]
     pub(super) from: FeedSource,
     #[serde(default)]
@@ -46,7 +43,7 @@ pub(crate) struct ConfigWatchQuery {
 }
 
 impl From<ConfigWatchQuery> for WatchQuery {
-    fn from(ConfigWatchQuery { from, consistency, since, last_event_id, .. }: ConfigWatchQuery) -> Self {
+    fn from(ConfigWatchQuery { from, consistency, since, last_event_id }: ConfigWatchQuery) -> Self {
         Self { from, consistency, since, last_event_id, ..Self::default() }
     }
 }
