@@ -224,7 +224,7 @@ impl Member {
             if self.parts().stopping().is_cancelled() {
                 return Err(ProposeError::Stopping);
             }
-            self.parts().check_schema(&command, &actor).await?;
+            self.parts().check_schema(&command).await?;
             let committed = self.parts().proposer.propose(command, actor).await?;
 
             // A write that was synced just before the loss may have been applied too late for the backup.
@@ -324,8 +324,8 @@ impl Member {
         self.parts().first_write.wait().await;
     }
 
-    /// Returns true if every member runs a release that understands `schema`. In a new cluster, waits until this
-    /// is decided, for at most two seconds.
+    /// Returns true if every member runs a release that understands `schema`. In a new cluster, first waits for
+    /// [`Schema::FLOOR`], for at most two seconds.
     pub async fn supports(&self, schema: Schema) -> bool {
         self.parts().first_write.wait().await;
         self.state().schema() >= schema

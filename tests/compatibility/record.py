@@ -20,15 +20,14 @@ import history
 import interface
 import restrictions
 import stored
+import three_members
 import webhook
 from launcher import eventually, fetch, new_host, wait_until
 from member import ENGINES, Member
 from recordings import RELEASES
+from three_members import SNAPSHOT_FLAGS, ThreeMembers
 
 import machine
-
-# Small enough that the data directory has a snapshot as well as later log entries.
-SNAPSHOT_FLAGS = ["--snapshot-after-entries=10", "--snapshot-keep-entries=2"]
 
 
 def write_json(path: Path, content: object) -> None:
@@ -105,6 +104,12 @@ def record_stores(kenger: Path, output: Path) -> None:
             record_cluster(member, output)
 
 
+def record_three_members(kenger: Path, output: Path) -> None:
+    with temporary_directory() as directory, ThreeMembers(directory, *SNAPSHOT_FLAGS, kenger=kenger) as cluster:
+        write_json(output / "cluster.json", three_members.populate(cluster))
+        write_archive(output / "cluster.txz", directory, [cluster.data_dir(index).name for index in range(3)])
+
+
 def record_machine(kenger: Path, output: Path) -> None:
     with temporary_directory() as directory, machine.Machine(directory, kenger) as first:
         first.boot()
@@ -138,6 +143,7 @@ def main() -> None:
 
     if not arguments.same_format:
         record_stores(kenger, output)
+        record_three_members(kenger, output)
         record_machine(kenger, output)
     with temporary_directory() as directory, Member(directory, kenger=kenger) as member:
         ended_nodes.record(member, output / "ended.cache")

@@ -14,18 +14,22 @@ import ended_nodes
 import front_door
 import history
 import interface
+import pytest
 import restrictions
 import stored
 import webhook
-from launcher import KENGER, ROOT, TIMEOUT_SECONDS, environment, fetch, new_host, request, wait_until
+from launcher import KENGER, ROOT, TIMEOUT_SECONDS, environment, eventually, fetch, new_host, request, wait_until
 from member import Member
 from recordings import RELEASES, extract, is_since, recordings
+from three_members import UNACKNOWLEDGED, ThreeMembers
 
 # Recorded and right values. Clients could not register the first weight again, and truncated the second.
 # The node list shows the stored weights.
 CORRECTED = {"/consul/cart/0/Service/Weights/Passing": (200, 2), "/nacos/0/weight": (2.5, 5)}
 # `serfHealth` follows the stored checks.
 CORRECTED |= {"/consul/cart/0/Checks/length": (1, 2), "/consul/stock/0/Checks/length": (2, 3)}
+# Every cluster gets this format without waiting for a missing member.
+FORMAT_FLOOR = 8
 
 
 def stem(recording):
@@ -156,6 +160,40 @@ def test_data_directory_opens_whole(recording, tmp_path):
         member.start()
         assert_registry_is_whole(member, recording)
         assert_registry_acts(member, recording)
+
+
+@pytest.mark.parametrize("missing", ["nobody", "behind", "follower", "leader"])
+@recordings("cluster.txz")
+def test_three_members_with_unequal_logs_open_whole(recording, missing, tmp_path):
+    extract(recording, tmp_path)
+    recorded = expected_content(recording)
+    expected = recorded["content"]
+
+    def assert_members_agree(cluster):
+        outcomes = set()
+        for index in cluster.members:
+            content = eventually(lambda index=index: cluster.content(index))
+            assert {path: content.get(path, "missing") for path in expected} == expected
+            assert cluster.data_format(index) >= FORMAT_FLOOR
+            outcomes.add(UNACKNOWLEDGED in json.dumps(cluster.read(index, "upstream/namespace/list")))
+        (is_applied,) = outcomes
+        return is_applied
+
+    with closing(ThreeMembers(tmp_path)) as cluster:
+        for role, index in recorded["members"].items():
+            if role != missing:
+                cluster.start_member(index)
+
+        # A token needs the CA, which the oldest formats lack.
+        eventually(lambda: cluster.call("upstream/namespace/list"))
+        eventually(lambda: cluster.token("after-the-upgrade", "read"))
+        is_applied = assert_members_agree(cluster)
+        assert not (is_applied and missing == "leader")
+
+        cluster.start()
+        assert assert_members_agree(cluster) == is_applied
+        for index in cluster.members:
+            assert "after-the-upgrade" in json.dumps(cluster.read(index, "token/list"))
 
 
 @recordings("*.backup")

@@ -1,31 +1,36 @@
-//! Holds back the first write of a new cluster until its schema is decided and it has a CA.
+//! Holds back the writes of a cluster until its schema has reached [`Schema::FLOOR`] and it has a CA.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_state::{Schema, State};
-use kenger_types::Revision;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::error::ProposeError;
 use crate::raft::StateHandle;
 use crate::trust::Authorities;
 
-/// The first write, and the first subscribers of the feed, wait at most this long.
+/// How long a write, or a subscriber of the feed, waits for the schema, and again for the CA.
 const FIRST_WRITE_WAIT: Duration = Duration::from_secs(2);
 
-/// Holds back the first write, and the first subscribers of the feed. The change of the schema must be the
-/// first command of a cluster, because it sets the revision that the cluster begins with.
+/// Holds back the first writes, and the first subscribers of the feed. A new cluster and old data begin below the floor,
+/// where a command would be applied by outdated rules. Raising the schema also sets the revision that a cluster begins with.
 #[derive(Clone)]
 pub(crate) struct FirstWrite {
     state: StateHandle,
     authorities: Arc<Authorities>,
-    is_decided: Arc<watch::Sender<bool>>,
+    /// The schema of `state`.
+    schema: watch::Receiver<Schema>,
 }
 
 impl FirstWrite {
-    pub(crate) fn new(state: StateHandle, authorities: Arc<Authorities>) -> Self {
-        Self { state, authorities, is_decided: Arc::new(watch::Sender::new(false)) }
+    pub(crate) fn new(
+        state: StateHandle,
+        authorities: Arc<Authorities>,
+        schema: watch::Receiver<Schema>,
+    ) -> Self {
+        Self { state, authorities, schema }
     }
 
     /// Returns the applied state.
@@ -33,25 +38,30 @@ impl FirstWrite {
         self.state.load()
     }
 
-    /// Returns true in a new cluster whose schema is not decided yet.
+    /// Returns true while the applied state is below the floor.
     pub(crate) fn is_held(&self) -> bool {
-        let state = self.state();
-        state.revision() == Revision(0) && state.schema() < Schema::NEWEST && !*self.is_decided.borrow()
+        self.state().schema() < Schema::FLOOR
     }
 
-    /// Lets the first write pass.
-    pub(crate) fn release(&self) {
-        self.is_decided.send_replace(true);
-    }
-
-    /// Waits until the first write may pass. Returns at once if the cluster is not new.
-    pub(crate) async fn wait(&self) {
-        if self.is_held() {
-            let mut is_decided = self.is_decided.subscribe();
-            let _ = timeout(FIRST_WRITE_WAIT, is_decided.wait_for(|is_decided| *is_decided)).await;
+    /// Waits for the floor.
+    ///
+    /// # Errors
+    /// It is not reached in time.
+    pub(crate) async fn wait_for_floor(&self) -> Result<(), ProposeError> {
+        if !self.is_held() {
+            return Ok(());
         }
-        // The first tokens need the pin.
-        if self.authorities.is_pending() && self.state().schema() >= Schema::V4 {
+
+        let mut schema = self.schema.clone();
+        match timeout(FIRST_WRITE_WAIT, schema.wait_for(|schema| *schema >= Schema::FLOOR)).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(ProposeError::NoLeader(format!("the data format is not {} yet", Schema::FLOOR))),
+        }
+    }
+
+    /// Waits for the floor, and for the CA, whose pin the first tokens need. Returns after a timeout without them.
+    pub(crate) async fn wait(&self) {
+        if self.wait_for_floor().await.is_ok() && self.authorities.is_pending() {
             let _ = timeout(FIRST_WRITE_WAIT, self.authorities.created()).await;
         }
     }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use kenger_mutant::{self as mutant, Mutant};
-use kenger_state::{Actor, Applied, Command, Proposal, Schema, State};
+use kenger_state::{Actor, Applied, Command, Proposal, State};
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::impls::ProgressResponder;
 use openraft::impls::leader_id_adv::LeaderId;
@@ -75,7 +75,7 @@ impl Proposer {
         self.leader.until_answered(attempt).await
     }
 
-    /// Commits a command that changes nothing, and that every release knows. With a `term`, this member must lead in it.
+    /// Commits a command that changes nothing. With a `term`, this member must lead in it.
     pub(crate) async fn test_commit(&self, term: Option<LeadTerm>) -> Result<(), ProposeError> {
         let nothing = Command::Return { nodes: Vec::new() };
         match term {
@@ -109,16 +109,14 @@ impl Proposer {
             None => (&self.places, PROPOSALS_IN_FLIGHT_MAX),
         };
         let place = Arc::clone(places).try_acquire_owned().map_err(|_| ProposeError::TooMany(max))?;
+        if !matches!(command, Command::Upgrade { .. }) {
+            self.first_write.wait_for_floor().await?;
+        }
         if term.is_none() {
             self.first_write.wait().await;
         }
-        let proposal = Proposal::new(self.leader.env.unix_ms(), command).by(self.representable(actor));
+        let proposal = Proposal::new(self.leader.env.unix_ms(), command).by(actor);
         self.append(proposal, term, place).await.inspect_err(|error| self.count(error))
-    }
-
-    /// Drops the actor while a member may run a release that cannot read it.
-    pub(crate) fn representable(&self, actor: Actor) -> Actor {
-        if self.first_write.state().schema() >= Schema::V4 { actor } else { Actor::Unknown }
     }
 
     async fn append(
@@ -170,7 +168,7 @@ impl Proposer {
             Response::Proposed(outcome) => Ok(outcome),
             other => Err(other),
         };
-        let request = Request::Propose(command, self.representable(actor));
+        let request = Request::Propose(command, actor);
         let answered = self.leader.ask(leader, Purpose::Client, &request, limit, answer).await;
         answered.inspect_err(|error| self.count(error))
     }

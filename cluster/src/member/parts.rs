@@ -143,7 +143,7 @@ impl Parts {
         change: MemberChange,
         actor: Actor,
     ) -> Result<MemberProgress, MembershipError> {
-        let request = Request::ChangeMembers(change.clone(), self.proposer.representable(actor.clone()));
+        let request = Request::ChangeMembers(change.clone(), actor.clone());
         let answer = |response| match response {
             Response::MembersChanged(progress) => Ok(progress),
             other => Err(other),

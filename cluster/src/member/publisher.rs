@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use kenger_state::{Applied, State};
-use tokio::sync::mpsc;
+use kenger_state::{Applied, Schema, State};
+use tokio::sync::{mpsc, watch};
 
 use crate::feed::Hub;
 use crate::lease::LeaseSessions;
@@ -15,6 +15,7 @@ use crate::trust::Authorities;
 pub(super) struct Publisher {
     pub(super) transport: Arc<Transport>,
     pub(super) authorities: Arc<Authorities>,
+    pub(super) schema: watch::Sender<Schema>,
     pub(super) sessions: Arc<LeaseSessions>,
     pub(super) hub: Arc<Hub>,
     /// For the digests of the state.
@@ -22,22 +23,23 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
-    fn update_tls(&self, state: &State) {
+    fn update_schema_and_ca(&self, state: &State) {
         self.transport.observe(state.schema());
         self.authorities.observe(state);
+        self.schema.send_if_modified(|schema| std::mem::replace(schema, state.schema()) != state.schema());
     }
 }
 
 impl ApplySink for Publisher {
     fn applied(&self, state: &Arc<State>, applied: Vec<Applied>) {
-        self.update_tls(state);
+        self.update_schema_and_ca(state);
         let leases: Vec<_> = applied.iter().flat_map(|applied| applied.leases.iter().copied()).collect();
         self.sessions.observe(state, &leases);
         self.hub.publish(state, applied);
     }
 
     fn replaced(&self, state: &Arc<State>) {
-        self.update_tls(state);
+        self.update_schema_and_ca(state);
         self.sessions.replaced(state);
         self.hub.replace(state);
     }

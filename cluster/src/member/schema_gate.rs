@@ -1,22 +1,21 @@
 //! Keeps commands out of the log until every member can read them.
 
-use kenger_state::{Actor, Command, Schema};
+use kenger_state::{Command, Schema};
 
 use super::parts::Parts;
 use crate::codec;
 use crate::error::{ProposeError, ReadError};
 
 impl Parts {
-    /// Fails unless the cluster's schema can represent `command`, with the values that its fields have.
-    pub(super) async fn check_schema(&self, command: &Command, actor: &Actor) -> Result<(), ProposeError> {
+    /// Fails unless the cluster's schema has reached the floor, and can represent `command` with the values that its fields have.
+    pub(super) async fn check_schema(&self, command: &Command) -> Result<(), ProposeError> {
         let current = || self.replica.state.load().schema();
         if current() == Schema::NEWEST || matches!(command, Command::Upgrade { .. }) {
             return Ok(());
         }
 
-        let needed = codec::needed_schema(command);
-        let would_lose_actor = current() < Schema::V4 && command.is_audited(actor);
-        if needed <= current() && !would_lose_actor {
+        let needed = codec::needed_schema(command).max(Schema::FLOOR);
+        if needed <= current() {
             return Ok(());
         }
 

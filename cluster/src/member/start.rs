@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use kenger_state::Schema;
 use kenger_state::State;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -59,10 +60,11 @@ pub(super) async fn start(
     let (checkpoints, taken) = mpsc::channel(1);
     let digest = Arc::new(OwnDigest::default());
     tokio::spawn(Arc::clone(&digest).follow(taken, env.workers()).boxed());
+    let (schema, applied_schema) = watch::channel(Schema::default());
     let publisher = {
         let sessions = Arc::clone(&sessions);
         let hub = Arc::clone(&hub);
-        move |transport, authorities| Publisher { transport, authorities, sessions, hub, checkpoints }
+        move |transport, authorities| Publisher { transport, authorities, schema, sessions, hub, checkpoints }
     };
     let (fatal, stop) = (Arc::new(FirstFatalError::default()), CancellationToken::new());
     let replica = Replica::start(&config, &env, publisher, &fatal, &stop).await?;
@@ -80,7 +82,8 @@ pub(super) async fn start(
     };
     let health =
         Arc::new(Monitor::new(leader.clone(), Arc::clone(&replica.local), replica.store.log_store.clone()));
-    let first_write = FirstWrite::new(replica.state.clone(), Arc::clone(&replica.authorities));
+    let first_write =
+        FirstWrite::new(replica.state.clone(), Arc::clone(&replica.authorities), applied_schema);
     let proposer = Arc::new(Proposer::new(raft.clone(), leader.clone(), first_write.clone()));
     let cluster = RaftCluster {
         leader: leader.clone(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use kenger_state::{Actor, Command, Schema, State};
+use kenger_state::{Actor, Command, State};
 use kenger_tls::Authority;
 use kenger_types::MemberId;
 use kenger_types::error::term;
@@ -24,8 +24,7 @@ use crate::trust::{self, Authorities, SealState, SealedKey, TrustReport};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The same while readiness and the first write wait for the CA.
 const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// A member with a leader becomes ready after this time even without a CA. A cluster gets none while a member that
-/// may run an older release is down.
+/// A member with a leader becomes ready after this time even without a CA.
 const READINESS_WAIT_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) struct AuthorityKeeper {
@@ -70,9 +69,7 @@ impl AuthorityKeeper {
         let state = self.first_write.state();
         let (mut all, seal) = self.authorities.unseal(&state);
         if seal == SealState::Missing {
-            return Err(rejected(
-                "the cluster has no CA yet; it creates one when all members run release 0.4",
-            ));
+            return Err(rejected("the cluster has not created its CA yet; try again"));
         }
         if all.len() > 1 {
             return Err(rejected("there are two CAs already; run `kengerctl tls retire` first"));
@@ -138,12 +135,6 @@ impl AuthorityKeeper {
         Ok(Command::write_resources(writes))
     }
 
-    /// Returns true if the cluster is about to get its first CA.
-    fn is_imminent(&self) -> bool {
-        self.authorities.is_pending()
-            && (self.first_write.is_held() || self.first_write.state().schema() >= Schema::V4)
-    }
-
     async fn maintain(&self) {
         let mut swept_version = 0;
         loop {
@@ -167,7 +158,7 @@ impl AuthorityKeeper {
 
     async fn create(&self) -> Result<(), TrustError> {
         let state = self.first_write.state();
-        if state.schema() >= Schema::V4
+        if !self.first_write.is_held()
             && let Some(term) = self.reporter.leader.observer.lead()
             && trust::AuthorityRecord::read(&state).is_none()
         {
@@ -217,7 +208,7 @@ impl AuthorityKeeper {
 
     async fn publish(&self) {
         let first = async {
-            while self.is_imminent() {
+            while self.authorities.is_pending() {
                 sleep(FIRST_CHECK_INTERVAL).await;
             }
         };

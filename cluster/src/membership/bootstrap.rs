@@ -285,15 +285,6 @@ impl Bootstrap {
                     self.peers.connect_in_background(&PeerAddress::of(*id, node), Purpose::Control);
                 }
 
-                // Otherwise a member that fails right after the first election would keep the cluster at the oldest schema.
-                let others = self.members.iter().filter(|member| answers.contains_key(&member.id));
-                let others = others.map(|member| PeerAddress {
-                    member: member.id,
-                    address: member.peer.clone(),
-                    incarnation: None,
-                });
-                self.peers.learn_schema(&others.collect::<Vec<_>>()).await;
-
                 self.raft.initialize(nodes).await.map_err(|error| StartError::Raft(error.to_string()))?;
             }
             Some(seed) => self.begin_with(seed, nodes).await?,

@@ -1,8 +1,10 @@
-//! Raises the schema of the replicated state when every member runs a release that understands it.
+//! Raises the schema of the replicated state.
 //!
-//! A new release is rolled out member by member. Until the last one runs it, the state keeps the schema of
-//! the oldest release. So all members apply the same rules, understand each other, and can go back to the old
-//! release. After that they cannot go back, because older releases refuse the data directory.
+//! A leader raises an older state to [`Schema::FLOOR`] first. It asks nobody, because every member understands the floor.
+//!
+//! A later schema waits until every member runs a release that understands it. So all members apply the same rules,
+//! understand each other, and can go back to the old release. After that they cannot go back, because older releases
+//! refuse the data directory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,25 +17,16 @@ use super::status::StatusReporter;
 use crate::leader::{FirstWrite, LeadTerm, Proposer};
 use crate::peer::MemberReport;
 
-/// The first release (major, minor) that understands a schema.
-const RELEASES: [(Schema, (u64, u64)); 8] = [
-    (Schema::V1, (0, 1)),
-    (Schema::V2, (0, 2)),
-    (Schema::V3, (0, 3)),
-    (Schema::V4, (0, 4)),
-    (Schema::V5, (0, 5)),
-    (Schema::V6, (0, 6)),
-    (Schema::V7, (0, 7)),
-    (Schema::V8, (0, 8)),
-];
+/// The first release (major, minor) that understands a schema, from the floor on.
+const RELEASES: [(Schema, (u64, u64)); 1] = [(Schema::V8, (0, 8))];
 
 /// Interval between checks of the members' releases.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The same in a new cluster, whose first write waits for the schema.
+/// The same below the floor, where writes wait.
 const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Returns the newest schema that a release understands. `None` if `release` is not a version.
+/// Returns the newest schema that a release understands. `None` if that is below the floor, or `release` is not a version.
 fn understood_by(release: &str) -> Option<Schema> {
     let mut numbers = release.split('.').map(str::parse);
     let release: (u64, u64) = (numbers.next()?.ok()?, numbers.next()?.ok()?);
@@ -67,42 +60,37 @@ impl Upgrade {
                 () = tokio::time::sleep(if is_held { FIRST_CHECK_INTERVAL } else { CHECK_INTERVAL }) => {}
             }
         }
-        self.first_write.release();
     }
 
-    /// Raises the schema to the newest that all members understand. Returns why it is not the newest of this
-    /// release.
+    /// Raises the schema by one stage. Returns why it cannot be the newest of this release.
     async fn raise(&self, term: LeadTerm) -> String {
-        let (mut common, mut obstacles) = (Schema::NEWEST, Vec::new());
-        // The founders of a new cluster have shown this much before its start; see `Peers::learn_schema`.
-        let all_know_v7 = self.first_write.is_held() && self.reporter.leader.peers.support(Schema::V7);
+        let (schema, obstacles) =
+            if self.first_write.is_held() { (Schema::FLOOR, Vec::new()) } else { self.common_schema().await };
+
+        if schema > self.first_write.state().schema() {
+            match self.proposer.propose_here(Command::Upgrade { schema }, Some(term)).await {
+                Ok(_) => tracing::info!("the cluster uses schema {schema} from now on"),
+                Err(error) => return error.to_string(),
+            }
+        }
+        obstacles.join(", ")
+    }
+
+    /// Returns the newest schema that all members understand, and the members that lack the newest of this release.
+    async fn common_schema(&self) -> (Schema, Vec<String>) {
+        let mut common = Schema::NEWEST;
+        let mut obstacles = Vec::new();
         for (member, report) in self.reporter.others().await {
             let Some(MemberReport { version: release, .. }) = report else {
-                let silence = format!("member {member} does not respond");
-                if !all_know_v7 {
-                    return silence;
-                }
-                obstacles.push(silence);
-                common = common.min(Schema::V7);
-                continue;
+                return (Schema::FLOOR, vec![format!("member {member} does not respond")]);
             };
-            let understood = understood_by(&release).unwrap_or_default();
+            let understood = understood_by(&release).unwrap_or(Schema::FLOOR);
             if understood < Schema::NEWEST {
                 obstacles.push(format!("member {member} runs {release}"));
             }
             common = common.min(understood);
         }
-        if common > self.first_write.state().schema() {
-            let raised = self.proposer.propose_here(Command::Upgrade { schema: common }, Some(term)).await;
-            match raised {
-                Ok(_) => {
-                    tracing::info!("all members understand schema {common}; the cluster uses it from now on");
-                }
-                Err(error) => return error.to_string(),
-            }
-        }
-        self.first_write.release();
-        obstacles.join(", ")
+        (common, obstacles)
     }
 }
 
@@ -115,13 +103,7 @@ mod tests {
     #[test]
     fn a_release_understands_its_own_schema_and_older_ones() {
         for (release, schema) in [
-            ("0.1.0", Some(Schema::V1)),
-            ("0.2.0", Some(Schema::V2)),
-            ("0.3.0", Some(Schema::V3)),
-            ("0.4.0", Some(Schema::V4)),
-            ("0.5.0", Some(Schema::V5)),
-            ("0.6.0", Some(Schema::V6)),
-            ("0.7.0", Some(Schema::V7)),
+            ("0.7.0", None),
             ("0.10.0-rc.1", Some(Schema::V8)),
             ("1.0.0", Some(Schema::V8)),
             ("unknown", None),

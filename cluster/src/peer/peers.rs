@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::join_all;
 use kenger_state::Schema;
 use kenger_types::MemberId;
 use tokio::runtime::Handle;
@@ -145,21 +144,6 @@ impl Peers {
     /// Starts to open a connection, unless there is one.
     pub(crate) fn connect_in_background(&self, to: &PeerAddress, purpose: Purpose) {
         self.link(to, purpose).open();
-    }
-
-    /// Finds out whether all other founders of a cluster know schema V7: an earlier release closes the connection at a ping.
-    pub(crate) async fn learn_schema(&self, founders: &[PeerAddress]) {
-        let ping = Request::Ping(Bytes::new());
-        let responses =
-            join_all(founders.iter().map(|to| self.call(to, Purpose::Probe, &ping, CONNECT_TIMEOUT)));
-        if responses.await.iter().all(Result::is_ok) {
-            self.local.transport.observe(Schema::V7);
-        }
-    }
-
-    /// See [`Transport::supports`](super::Transport::supports).
-    pub(crate) fn support(&self, schema: Schema) -> bool {
-        self.local.transport.supports(schema)
     }
 
     /// Returns true if full-sized packets pass to a member and back. If not, the link has a [fault](Self::fault) afterwards.

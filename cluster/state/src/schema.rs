@@ -34,6 +34,10 @@ impl Schema {
     /// The newest schema that this release knows.
     pub const NEWEST: Self = Self::V8;
 
+    /// The oldest schema at which a cluster accepts writes. Every member understands it, so a leader raises an older state
+    /// to it without asking. Older rules only replay stored entries.
+    pub const FLOOR: Self = Self::V8;
+
     /// Returns the number that stands for the schema in stores and messages.
     pub const fn number(self) -> u16 {
         match self {

@@ -1,17 +1,13 @@
-//! A cluster that has not raised its schema yet.
+//! The schema of a cluster that a member is missing from.
 
-use kenger_cluster::ProposeError;
-use kenger_cluster::state::{Actor, Command, Schema};
-use kenger_types::Revision;
-use kenger_types::api::path;
+use kenger_cluster::state::Schema;
 use serde_json::json;
 
 use crate::support::{Options, SOON, launch, until};
 
-/// The leader keeps the oldest schema while it cannot ask a member for its release. On a single thread, that member
-/// stops between the founding of the cluster and the first election.
+/// On a single thread, the third member stops between the founding of the cluster and the first election.
 #[tokio::test]
-async fn a_command_of_a_newer_schema_is_not_proposed() {
+async fn writes_wait_for_the_floor_but_not_for_a_silent_member() {
     let mut servers = launch(3, 3, Options::default()).await;
     let founding = async {
         while servers[0].member.cluster_id().is_none() {
@@ -23,27 +19,14 @@ async fn a_command_of_a_newer_schema_is_not_proposed() {
 
     for (server, name) in servers.iter().zip(["web", "shop"]) {
         until("there is a leader", async || server.member.read_barrier().await.is_ok()).await;
-        server.post("/api/upstream/namespace/add", json!({"name": name})).await.data();
-        assert_eq!(server.member.state().schema(), Schema::V1);
 
-        let result = server.member.propose(Command::Undo { revision: Revision(1) }, Actor::Leader).await;
-        assert_eq!(result.err(), Some(ProposeError::Unsupported));
-
-        let policy = json!({"kind": "policy", "name": name, "spec": {"rollout": {"forbid_text": []}}});
-        for (path, body) in [
-            (path::ROLLOUT_START, json!({"ns": name, "to": "v2", "queries": ["a < 1"]})),
-            (path::RESOURCE_BATCH, json!({"put": [policy]})),
-        ] {
-            let rejected = server.post(path, body).await;
-            assert!(rejected.status == 409 && rejected.text.contains("before 0.5"), "{}", rejected.text);
-        }
-
-        let policy = json!({"kind": "policy", "name": name, "spec": {"rollout": {"replay": ["all"]}}});
-        let rejected = server.post(path::RESOURCE_BATCH, json!({"put": [policy]})).await;
-        assert!(rejected.status == 409 && rejected.text.contains("before 0.7"), "{}", rejected.text);
-
+        // The rules of older schemas have no static nodes.
         let node = json!({"ns": name, "host": "127.0.0.1", "port": 1});
-        let rejected = server.post("/api/upstream/node/register-static", node).await;
-        assert!(rejected.status == 503 && rejected.text.contains("upgrade all members"), "{}", rejected.text);
+        server.post("/api/upstream/node/register-static", node).await.data();
+        server.member.read_barrier().await.unwrap();
+
+        let state = server.member.state();
+        assert_eq!(state.schema(), Schema::FLOOR);
+        assert!(state.nodes().any(|node| node.ns.as_str() == name && node.is_static));
     }
 }
