@@ -1,7 +1,6 @@
 //! The peer secret.
 //!
-//! A byte order mark, surrounding whitespace and the kind of line ending are not part of the secret. Releases
-//! up to 0.3 include them in the key, so a member keeps the verbatim secret for peers of those releases.
+//! A byte order mark, surrounding whitespace and the kind of line ending are not part of the secret.
 
 use std::sync::{Arc, OnceLock};
 
@@ -18,7 +17,6 @@ const PLACEHOLDER_PREFIX: &[u8] = b"change-me";
 /// Authenticates members to each other, and seals the key of the CA. Has no `Debug`, so that it is never logged.
 #[derive(Clone)]
 pub struct PeerSecret {
-    verbatim: Arc<[u8]>,
     normalized: Arc<[u8]>,
     keys: Arc<OnceLock<SecretKeys>>,
     is_generated: bool,
@@ -30,7 +28,7 @@ impl PeerSecret {
             Ok(text) if !text.is_empty() => text.replace("\r\n", "\n").into_bytes().into(),
             _ => verbatim.into(),
         };
-        Self { verbatim: verbatim.into(), normalized, keys: Arc::default(), is_generated: false }
+        Self { normalized, keys: Arc::default(), is_generated: false }
     }
 
     /// Returns a random secret for a single member that has none configured, so that no process can pass for a peer.
@@ -42,15 +40,6 @@ impl PeerSecret {
     /// Returns the secret of members that trust every peer.
     pub fn insecure() -> Self {
         Self::new(INSECURE)
-    }
-
-    #[cfg(test)]
-    pub(crate) fn of_release_0_3(verbatim: &[u8]) -> Self {
-        Self { normalized: verbatim.into(), ..Self::new(verbatim) }
-    }
-
-    pub fn verbatim(&self) -> &[u8] {
-        &self.verbatim
     }
 
     pub fn normalized(&self) -> &[u8] {

@@ -82,9 +82,8 @@ impl Contact {
     async fn describe_at(&self, endpoint: &Endpoint) -> Result<(String, ClusterOutline), ContactError> {
         let response = self.ask_for_hint(endpoint).await.map_err(|error| failed(root_cause(&error)))?;
 
-        // Release 0.3 responds like this to an unknown path, with and without authentication.
         if matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::NOT_FOUND) {
-            return Err(failed("it is not a member of release 0.4 or later"));
+            return Err(failed("it is not a member of release 0.12 or later"));
         }
 
         let address = read_hint(response).await?;

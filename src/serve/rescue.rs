@@ -90,7 +90,7 @@ impl Rescue {
             }
             // Replaces the secret that a deleted backup has left behind.
             if let Some(secret) = secret
-                && let Err(error) = kenger_atomic_file::replace(&secret_path(&path), secret.verbatim())
+                && let Err(error) = kenger_atomic_file::replace(&secret_path(&path), secret.normalized())
             {
                 tracing::warn!("cannot save {GENERATED_SECRET_FILE}, so a restore changes the pin: {error}");
             }

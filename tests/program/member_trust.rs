@@ -4,8 +4,6 @@ use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
-use kenger_harness::http_client;
-use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
 
 use crate::join::{Place, SECRET};
@@ -32,29 +30,19 @@ async fn the_pin_needs_only_the_data_directory_and_survives_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_join_token_of_release_0_3_is_neither_accepted_nor_sent() {
-    let [first, second, newcomer, old] = [(); 4].map(|()| Place::new());
-    let _founder = first.start(SECRET, None);
-    second.start(SECRET, Some(&first)).line("this member votes");
-
-    let legacy_token = format!("{:x}", Sha256::digest(format!("kenger: the token of members{SECRET}")));
-    let http = http_client().build().unwrap();
-    let status = http.get(format!("http://{}/api/cluster/status", first.api)).bearer_auth(&legacy_token);
-    assert_eq!(status.send().await.unwrap().status(), StatusCode::UNAUTHORIZED);
-
-    // Responds to the request for a peer address as release 0.3 does.
+async fn a_joining_member_sends_no_token_to_a_server_that_asks_for_one() {
+    let [newcomer, stranger] = [(); 2].map(|()| Place::new());
     let received = Arc::new(Mutex::new(Vec::new()));
     let tokens = Arc::clone(&received);
     let mock = Router::new().fallback(async move |headers: HeaderMap| {
         tokens.lock().unwrap().extend(headers.get("authorization").cloned());
         StatusCode::UNAUTHORIZED
     });
-    tokio::spawn(axum::serve(TcpListener::bind(old.api).await.unwrap(), mock).into_future());
+    tokio::spawn(axum::serve(TcpListener::bind(stranger.api).await.unwrap(), mock).into_future());
 
-    second.start(SECRET, Some(&old)).line("not a member of release 0.4");
     let mut over_https = newcomer.command("serve");
-    over_https.args(["--join", &format!("https://{}", old.api)]).env("KENGER_PEER_SECRET", SECRET);
+    over_https.args(["--join", &format!("https://{}", stranger.api)]).env("KENGER_PEER_SECRET", SECRET);
     Running::start(over_https).line("waiting for the cluster");
-    newcomer.start(SECRET, Some(&old)).line("not a member of release 0.4");
+    newcomer.start(SECRET, Some(&stranger)).line("not a member of release 0.12");
     assert!(received.lock().unwrap().is_empty());
 }

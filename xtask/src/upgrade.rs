@@ -35,17 +35,13 @@ const BUILD: &str = r#"
 
 /// The variable that names the `kenger` of an earlier release.
 pub(crate) const OLD_BIN: &str = "KENGER_OLD_BIN";
-/// Release 0.1.
-pub(crate) const FIRST_RELEASE: &str = "288a8dc";
-/// The last release whose members talk in plaintext.
-pub(crate) const RELEASE_0_3: &str = "57e6473";
 /// Its `kenger-release` records no workers or sidecars for a rollback.
 pub(crate) const RELEASE_0_8: &str = "033bb8b8";
 /// Its `kenger-release` records no dependencies or one-shots.
 pub(crate) const RELEASE_0_9: &str = "051d1a11";
 /// Its `kenger deploy` keeps links in a command unresolved.
 pub(crate) const RELEASE_0_10: &str = "57b2208b";
-/// Its `kenger deploy` records the program's path with all links resolved.
+/// Its `kenger deploy` records the program's path with all links resolved. It is the last release whose members are refused.
 pub(crate) const RELEASE_0_11: &str = "7d04afbb";
 /// Release 0.12.
 pub(crate) const LATEST_RELEASE: &str = "09d0a006";
@@ -54,8 +50,7 @@ pub(crate) const SECONDS_DEFAULT: u32 = 40;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// The commit with which the members start. The checkers know the rules of this release only: release 0.1 forgets the
-    /// weight of a deregistered node, which they report
+    /// The commit with which the members start: release 0.12 or later
     #[arg(long, default_value = LATEST_RELEASE, value_name = "COMMIT")]
     from: String,
     /// The time during which members are upgraded and clients work

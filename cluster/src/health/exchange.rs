@@ -24,10 +24,6 @@ impl Monitor {
     }
 
     async fn exchange(&self, other: &PeerAddress, limit: Duration) {
-        if !self.is_enabled() {
-            return;
-        }
-
         let peers = &self.leader.peers;
         let request = Request::Vitals(self.vitals());
         if let Ok(Response::Vitals(vitals)) = peers.call(other, Purpose::Control, &request, limit).await {
@@ -55,10 +51,7 @@ impl Monitor {
     pub(crate) async fn test_new_connections(self: Arc<Self>) {
         loop {
             sleep(NEW_CONNECTION_INTERVAL).await;
-            if self.is_enabled() {
-                join_all(self.leader.observer.others().iter().map(|other| self.test_new_connection(other)))
-                    .await;
-            }
+            join_all(self.leader.observer.others().iter().map(|other| self.test_new_connection(other))).await;
         }
     }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kenger_state::Schema;
 use kenger_types::MemberId;
 use tokio::time::{Instant, sleep};
 
@@ -47,11 +46,6 @@ impl Monitor {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns false while a member may run a release that knows no vitals.
-    pub(super) fn is_enabled(&self) -> bool {
-        self.local.transport.supports(Schema::V7)
     }
 
     pub(crate) fn record(&self, member: MemberId, vitals: Vitals) {
@@ -130,10 +124,6 @@ impl Monitor {
     }
 
     fn fault(&self, other: &PeerAddress) -> Option<LinkFault> {
-        if !self.is_enabled() {
-            return Some(LinkFault::Untested);
-        }
-
         self.leader.peers.fault(other, self.leader.timing.stall_limit()).or_else(|| {
             let state = self.lock();
             if !state.heard.contains_key(&other.member) {

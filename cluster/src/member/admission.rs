@@ -9,7 +9,6 @@ use openraft::async_runtime::WatchReceiver;
 
 use super::parts::Parts;
 use super::service::PeerSession;
-use crate::config::Founding;
 use crate::error::MembershipError;
 use crate::membership::Obstacle;
 use crate::peer::{
@@ -44,21 +43,12 @@ impl Admission for PeerAdmission {
         self.0.fatal.report(reason);
     }
 
-    fn awaits_claim(&self) -> bool {
-        let Parts { config, replica, .. } = &*self.0;
-        !config.joins
-            && config.members.len() == 1
-            && config.founding != Founding::Immediately
-            && replica.local.identity.cluster().is_none()
-    }
-
     fn join(&self, request: JoinRequest) -> BoxFuture<'_, JoinResponse> {
         Box::pin(async move {
             match request {
                 JoinRequest::Describe => {
                     let status = self.0.reporter.cluster().await.inner;
-                    let plaintext = &self.0.replica.local.transport.plaintext;
-                    JoinResponse::Described(ClusterOutline::new(status, plaintext.expects_old_peers()))
+                    JoinResponse::Described(ClusterOutline::new(status))
                 }
                 JoinRequest::ChangeMembers(change) => JoinResponse::MembersChanged(
                     match self.0.change_members_on_leader(change, Actor::Leader).await {

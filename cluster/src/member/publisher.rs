@@ -8,12 +8,10 @@ use tokio::sync::{mpsc, watch};
 use crate::feed::Hub;
 use crate::lease::LeaseSessions;
 use crate::membership::Checkpoint;
-use crate::peer::Transport;
 use crate::raft::ApplySink;
 use crate::trust::Authorities;
 
 pub(super) struct Publisher {
-    pub(super) transport: Arc<Transport>,
     pub(super) authorities: Arc<Authorities>,
     pub(super) schema: watch::Sender<Schema>,
     pub(super) sessions: Arc<LeaseSessions>,
@@ -24,7 +22,6 @@ pub(super) struct Publisher {
 
 impl Publisher {
     fn update_schema_and_ca(&self, state: &State) {
-        self.transport.observe(state.schema());
         self.authorities.observe(state);
         self.schema.send_if_modified(|schema| std::mem::replace(schema, state.schema()) != state.schema());
     }

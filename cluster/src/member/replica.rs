@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use kenger_state::Schema;
 use kenger_types::ClusterId;
 use openraft::async_runtime::WatchReceiver;
 use tokio_util::sync::CancellationToken;
@@ -43,7 +42,7 @@ impl Replica {
     pub(super) async fn start(
         config: &MemberConfig,
         env: &Env,
-        publisher: impl FnOnce(Arc<Transport>, Arc<Authorities>) -> Publisher + Send + 'static,
+        publisher: impl FnOnce(Arc<Authorities>) -> Publisher + Send + 'static,
         fatal: &Arc<FirstFatalError>,
         stop: &CancellationToken,
     ) -> Result<Self, StartError> {
@@ -62,15 +61,10 @@ impl Replica {
                     store.required.add(config.data_dir.join(name));
                 }
 
-                let transport = Arc::new(Transport::new(&env, &config)?);
-                // A restored cluster begins with the newest schema.
-                transport.observe(if seed.is_some() { Schema::NEWEST } else { store.schema });
-                if identity.cluster().is_some() {
-                    transport.plaintext.expect_old_peers();
-                }
+                let transport = Transport::new(&env, &config)?;
                 let authorities = Arc::new(Authorities::open(&env, &config)?);
 
-                let publisher = publisher(Arc::clone(&transport), Arc::clone(&authorities));
+                let publisher = publisher(Arc::clone(&authorities));
                 let machine = Machine::new(store.snapshots.clone(), Arc::new(publisher))?;
                 Ok::<_, StartError>((
                     seed,

@@ -64,7 +64,7 @@ pub(super) async fn start(
     let publisher = {
         let sessions = Arc::clone(&sessions);
         let hub = Arc::clone(&hub);
-        move |transport, authorities| Publisher { transport, authorities, schema, sessions, hub, checkpoints }
+        move |authorities| Publisher { authorities, schema, sessions, hub, checkpoints }
     };
     let (fatal, stop) = (Arc::new(FirstFatalError::default()), CancellationToken::new());
     let replica = Replica::start(&config, &env, publisher, &fatal, &stop).await?;
@@ -169,10 +169,6 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
     let LocalMember { env, starts, .. } = &*replica.local;
     starts.run(RunningRaft {
         raft: replica.raft.metrics(),
-        schema: {
-            let state = replica.state.clone();
-            Box::new(move || state.load().schema())
-        },
         has_leader: {
             let observer = leader.observer.clone();
             Box::new(move || observer.leadership().leader.is_some())
@@ -330,7 +326,7 @@ async fn follow_moves(parts: Arc<Parts>) {
 
 /// Checks the secret and the static member list.
 fn check(config: &MemberConfig) -> Result<(), StartError> {
-    if config.peer_secrets().any(|secret| secret.verbatim().is_empty()) {
+    if config.peer_secrets().any(|secret| secret.normalized().is_empty()) {
         let reason = "the peer secret is empty; give all members the same random one";
         return Err(StartError::Identity(reason.to_owned()));
     }

@@ -91,9 +91,4 @@ impl Member {
     pub fn advertised_peer(&self) -> String {
         self.parts().peer_address(self.id()).unwrap_or_default()
     }
-
-    /// Returns true if this member's cluster can have no member of release 0.3 any more.
-    pub fn requires_tls_of_peers(&self) -> bool {
-        self.parts().replica.local.transport.plaintext.is_forbidden()
-    }
 }

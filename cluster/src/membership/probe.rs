@@ -34,8 +34,7 @@ pub(super) async fn probe(
 
 /// Asks a member where its API listens, given that it is reached at `peer`.
 ///
-/// The question is a probe whose list has only that member, without an API address. Releases up to 0.3 treat it
-/// like any probe, and respond with the configured address.
+/// The question is a probe whose list has only that member, without an API address.
 pub(super) async fn ask_bound_api(peers: &Peers, id: MemberId, peer: &str) -> Result<String, String> {
     let question = StaticMember { id, peer: peer.to_owned(), api: String::new() };
     let response = probe(peers, id, peer, &[question]).await?;

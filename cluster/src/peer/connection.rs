@@ -18,7 +18,6 @@ use super::frame::{self, Arrivals, FrameReader, FrameWriter};
 use super::handshake::Purpose;
 use super::message::{Request, Response, UNAWAITED_ID};
 use super::progress::{PacedWriter, Progress};
-use super::transport::Transport;
 use crate::codec::Kind;
 
 /// Most requests without an answer on one connection. Further ones wait.
@@ -71,7 +70,6 @@ pub(super) struct Connection {
     in_flight: Arc<Semaphore>,
     pending: Arc<Pending>,
     closed: CancellationToken,
-    introduced: bool,
 }
 
 impl Connection {
@@ -79,9 +77,7 @@ impl Connection {
     /// [`silence_limit`].
     pub(super) fn start(
         (reader, writer): (FrameReader, FrameWriter),
-        introduced: bool,
         purpose: Purpose,
-        transport: Arc<Transport>,
         stop: &CancellationToken,
     ) -> Self {
         let (outbox, frames) = mpsc::channel(OUTBOX_FRAMES);
@@ -91,7 +87,7 @@ impl Connection {
             let (pending, closed) = (Arc::clone(&pending), closed.clone());
             async move {
                 let progress = &pending.progress;
-                let writer = PacedWriter { writer, progress, transport };
+                let writer = PacedWriter { writer, progress };
                 let is_awaited = |id| pending.lock().answers.contains_key(&id);
                 let reason = tokio::select! {
                     // After a pause of this process, what has arrived is read before the silence is judged.
@@ -102,7 +98,7 @@ impl Connection {
                         Err(error) => error.to_string(),
                     },
                     Err(error) = read_answers(reader, &pending) => error.to_string(),
-                    () = progress.until_silent(|gets_receipts| silence_limit(purpose, gets_receipts)) => {
+                    () = progress.until_silent(silence_limit(purpose)) => {
                         "the peer has stopped responding".to_owned()
                     }
                 };
@@ -116,13 +112,7 @@ impl Connection {
             in_flight: Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT_MAX)),
             pending,
             closed,
-            introduced,
         }
-    }
-
-    /// Returns true if the other member has introduced itself. Then it understands all requests.
-    pub(super) fn introduced(&self) -> bool {
-        self.introduced
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -173,14 +163,11 @@ async fn read_answers(reader: FrameReader, pending: &Pending) -> io::Result<Infa
 }
 
 /// Returns how long a connection may receive nothing while a request waits. After a partition, a new connection works
-/// sooner than TCP retransmits. Without receipts, the limit must exceed the slowest regular response.
-const fn silence_limit(purpose: Purpose, gets_receipts: bool) -> Duration {
+/// sooner than TCP retransmits.
+const fn silence_limit(purpose: Purpose) -> Duration {
     Duration::from_secs(match purpose {
         Purpose::Probe | Purpose::Control => 2,
-        _ if gets_receipts => 4,
-        Purpose::Log => 5,
-        Purpose::Snapshot => 60,
-        Purpose::Client | Purpose::Lease => 8,
+        Purpose::Log | Purpose::Snapshot | Purpose::Client | Purpose::Lease => 4,
     })
 }
 

@@ -41,49 +41,40 @@ pub(crate) enum Purpose {
     Lease,
 }
 
-/// The nonce of a member that introduces itself after the handshake begins with these bytes. Version 0.1
-/// does not introduce itself, and its nonces are random throughout.
-const INTRODUCES: [u8; 8] = *b"kenger 2";
-
-/// Follows [`INTRODUCES`] in the nonce of a member that normalizes the [`PeerSecret`].
-/// If the nonce of an older release matches by chance, at worst that one connection attempt fails.
-const NORMALIZES_SECRET: [u8; 4] = *b"norm";
-
-/// The nonce of a member that has fallen back from TLS begins with both marks above and a third one. The other 16
-/// bytes are random. Proofs cover the nonces, so nobody on the path can remove the mark.
-const KNOWS_TLS: [u8; 16] = *b"kenger 2normtls1";
+/// Every nonce begins with these bytes, and the other 16 are random. Release 0.12 refuses a peer whose nonce does not begin
+/// with `kenger 2`. The rest saves the question for this member's [release](super::release).
+const NONCE_PREFIX: [u8; 16] = *b"kenger 2, v0.13+";
 
 /// What both sides prove in the handshake.
 pub(super) enum HandshakeKey {
     /// Of a TLS connection. Both of its ends know this value, whoever they are: only the gate may create it.
     Channel(ChannelBinding),
-    /// In plaintext, with a peer of release 0.3 or earlier.
-    Fallback(PeerSecret),
-    /// In a simulation. Also the behaviour of releases without TLS.
+    /// In a simulation.
     WithoutTls(PeerSecret),
 }
 
 impl HandshakeKey {
-    pub(super) fn is_fallback(&self) -> bool {
-        matches!(self, Self::Fallback(_))
+    #[expect(clippy::expect_used, reason = "HMAC takes keys of any length")]
+    fn prove(&self, role: Role, hello: &[u8], challenge: &[u8]) -> Proof {
+        let key = match self {
+            Self::Channel(binding) => binding,
+            Self::WithoutTls(secret) => secret.normalized(),
+        };
+        let role: &[u8] = match role {
+            Role::Asking => b"kenger peer asks",
+            Role::Answering => b"kenger peer answers",
+        };
+
+        let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
+        for part in [role, hello, challenge] {
+            mac.update(&(part.len() as u64).to_be_bytes());
+            mac.update(part);
+        }
+        mac.finalize().into_bytes().into()
     }
 
-    /// Returns the normalized and the verbatim form.
-    fn forms(&self) -> [Key<'_>; 2] {
-        match self {
-            Self::Channel(binding) => [Key(binding), Key(binding)],
-            Self::Fallback(secret) | Self::WithoutTls(secret) => {
-                [Key(secret.normalized()), Key(secret.verbatim())]
-            }
-        }
-    }
-
-    /// Rejects plaintext between two members that know TLS. Otherwise blocking TLS would expose their connection.
-    fn check_downgrade(&self, their_nonce: &[u8; 32]) -> io::Result<()> {
-        if self.is_fallback() && their_nonce.starts_with(&KNOWS_TLS) {
-            return Err(denied("both sides know TLS, but its handshake has failed".to_owned()));
-        }
-        Ok(())
+    fn check(&self, proof: &Proof, role: Role, hello: &[u8], challenge: &[u8]) -> bool {
+        self.prove(role, hello, challenge).ct_eq(proof).into()
     }
 }
 
@@ -99,13 +90,9 @@ pub(crate) struct Hello {
 }
 
 impl Hello {
-    /// Returns true if the caller introduces itself after the handshake.
-    pub(super) fn introduces(&self) -> bool {
-        self.nonce.starts_with(&INTRODUCES)
-    }
-
-    fn normalizes_secret(&self) -> bool {
-        self.nonce[INTRODUCES.len()..].starts_with(&NORMALIZES_SECRET)
+    /// See [`Remote::may_be_too_old`].
+    pub(super) fn may_be_too_old(&self) -> bool {
+        !self.nonce.starts_with(&NONCE_PREFIX)
     }
 }
 
@@ -179,60 +166,35 @@ enum Role {
 
 type Proof = [u8; 32];
 
-/// One form of the [`HandshakeKey`].
-struct Key<'a>(&'a [u8]);
-
-impl Key<'_> {
-    #[expect(clippy::expect_used, reason = "HMAC takes keys of any length")]
-    fn prove(&self, role: Role, hello: &[u8], challenge: &[u8]) -> Proof {
-        let mut mac = Hmac::<Sha256>::new_from_slice(self.0).expect("HMAC takes keys of any length");
-        let role: &[u8] = match role {
-            Role::Asking => b"kenger peer asks",
-            Role::Answering => b"kenger peer answers",
-        };
-        for part in [role, hello, challenge] {
-            mac.update(&(part.len() as u64).to_be_bytes());
-            mac.update(part);
-        }
-        mac.finalize().into_bytes().into()
-    }
-
-    fn check(&self, proof: &Proof, role: Role, hello: &[u8], challenge: &[u8]) -> bool {
-        self.prove(role, hello, challenge).ct_eq(proof).into()
-    }
-}
-
 /// The member at the other end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Remote {
     pub(super) identity: PeerIdentity,
-    /// True if it introduces itself after the handshake.
-    pub(super) introduces: bool,
+    /// True if it must be asked for its [release](super::release).
+    pub(super) may_be_too_old: bool,
 }
 
 /// Makes the handshake as the caller.
 pub(super) async fn ask(
     env: &Env,
-    secret: &HandshakeKey,
+    key: &HandshakeKey,
     from: PeerIdentity,
     to: &PeerAddress,
     purpose: Purpose,
     (reader, writer): (&mut FrameReader, &mut FrameWriter),
 ) -> io::Result<Remote> {
     let (to_member, to_incarnation) = (to.member, to.incarnation);
-    let hello = Hello { nonce: nonce(env, secret), purpose, from, to_member, to_incarnation };
+    let hello = Hello { nonce: nonce(env), purpose, from, to_member, to_incarnation };
     let hello = frame::seal(Kind::PeerHello, &hello)?;
     frame::send(writer, hello.clone()).await?;
 
     let challenge_frame = frame::receive(reader).await?;
     let challenge: Challenge = frame::unseal(Kind::PeerChallenge, &challenge_frame)?;
-    secret.check_downgrade(&challenge.nonce)?;
     let proof: Proof = frame::unseal(Kind::PeerProof, &frame::receive(reader).await?)?;
-    let key = secret
-        .forms()
-        .into_iter()
-        .find(|key| key.check(&proof, Role::Answering, &hello, &challenge_frame))
-        .ok_or(OtherSecret)?;
+    if !key.check(&proof, Role::Answering, &hello, &challenge_frame) {
+        return Err(OtherSecret.into());
+    }
+
     // The verdict comes before the checks on this side, because the other side has the better error message.
     let proof = key.prove(Role::Asking, &hello, &challenge_frame);
     frame::send(writer, frame::seal(Kind::PeerProof, &proof)?).await?;
@@ -242,7 +204,7 @@ pub(super) async fn ask(
     }
     expect_identity(to, &challenge.identity)?;
     frame::open_up(reader);
-    Ok(Remote { identity: challenge.identity, introduces: challenge.nonce.starts_with(&INTRODUCES) })
+    Ok(Remote { identity: challenge.identity, may_be_too_old: !challenge.nonce.starts_with(&NONCE_PREFIX) })
 }
 
 fn expect_identity(to: &PeerAddress, found: &PeerIdentity) -> io::Result<()> {
@@ -265,16 +227,13 @@ fn expect_identity(to: &PeerAddress, found: &PeerIdentity) -> io::Result<()> {
 /// [`Answering::refuse`].
 pub(super) async fn answer<'a>(
     env: &Env,
-    secret: &HandshakeKey,
+    key: &HandshakeKey,
     identity: PeerIdentity,
     (reader, writer): (&'a mut FrameReader, &'a mut FrameWriter),
 ) -> io::Result<Answering<'a>> {
     let hello_frame = frame::receive(reader).await?;
     let hello: Hello = frame::unseal(Kind::PeerHello, &hello_frame)?;
-    secret.check_downgrade(&hello.nonce)?;
-    let [normalized, verbatim] = secret.forms();
-    let key = if hello.normalizes_secret() { normalized } else { verbatim };
-    let challenge = Challenge { nonce: nonce(env, secret), identity };
+    let challenge = Challenge { nonce: nonce(env), identity };
     let challenge = frame::seal(Kind::PeerChallenge, &challenge)?;
     frame::send(writer, challenge.clone()).await?;
     let proof = key.prove(Role::Answering, &hello_frame, &challenge);
@@ -309,17 +268,11 @@ impl Answering<'_> {
     }
 }
 
-fn nonce(env: &Env, secret: &HandshakeKey) -> [u8; 32] {
+fn nonce(env: &Env) -> [u8; 32] {
     let mut nonce = [0; 32];
-    let (mark, random) = nonce.split_at_mut(INTRODUCES.len());
-    mark.copy_from_slice(&INTRODUCES);
-    for part in random.chunks_exact_mut(8) {
-        part.copy_from_slice(&env.random_u64().to_be_bytes());
-    }
-    random[..NORMALIZES_SECRET.len()].copy_from_slice(&NORMALIZES_SECRET);
-    if secret.is_fallback() {
-        nonce[..KNOWS_TLS.len()].copy_from_slice(&KNOWS_TLS);
-    }
+    let (prefix, random) = nonce.split_at_mut(NONCE_PREFIX.len());
+    prefix.copy_from_slice(&NONCE_PREFIX);
+    random.copy_from_slice(&env.random_u128().to_be_bytes());
     nonce
 }
 
@@ -372,10 +325,6 @@ mod tests {
     const IDENTITY: PeerIdentity =
         PeerIdentity { cluster: None, member: MemberId(1), incarnation: Incarnation(1) };
 
-    fn fallback(secret: &[u8]) -> HandshakeKey {
-        HandshakeKey::Fallback(PeerSecret::new(secret))
-    }
-
     fn without_tls(secret: &[u8]) -> HandshakeKey {
         HandshakeKey::WithoutTls(PeerSecret::new(secret))
     }
@@ -394,7 +343,7 @@ mod tests {
         let (mut reader, mut writer) = connect(callee);
         let to = PeerAddress { member: IDENTITY.member, address: String::new(), incarnation: None };
         let halves = (&mut reader, &mut writer);
-        ask(&Env::system(), &fallback(caller), IDENTITY, &to, Purpose::Probe, halves).await
+        ask(&Env::system(), &without_tls(caller), IDENTITY, &to, Purpose::Probe, halves).await
     }
 
     #[tokio::test]
@@ -408,64 +357,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_of_release_0_3_is_called_with_the_verbatim_secret() {
-        for form in FORMS.map(str::as_bytes) {
-            call(form, HandshakeKey::WithoutTls(PeerSecret::of_release_0_3(form))).await.unwrap();
-        }
-    }
-
-    #[tokio::test]
-    async fn a_member_of_release_0_3_calls_with_the_verbatim_secret() -> io::Result<()> {
-        let hello = Hello {
-            nonce: *b"kenger 2 and 24 bytes of chance.",
-            purpose: Purpose::Probe,
-            from: IDENTITY,
-            to_member: IDENTITY.member,
-            to_incarnation: None,
-        };
-        let hello = frame::seal(Kind::PeerHello, &hello)?;
-
-        for form in FORMS.map(str::as_bytes) {
-            let (mut reader, mut writer) = connect(fallback(form));
-            frame::send(&mut writer, hello.clone()).await?;
-            let challenge = frame::receive(&mut reader).await?;
-            let proof = frame::unseal(Kind::PeerProof, &frame::receive(&mut reader).await?)?;
-            assert!(Key(form).check(&proof, Role::Answering, &hello, &challenge));
-
-            let proof = Key(form).prove(Role::Asking, &hello, &challenge);
-            frame::send(&mut writer, frame::seal(Kind::PeerProof, &proof)?).await?;
-            let verdict: Verdict = frame::unseal(Kind::PeerVerdict, &frame::receive(&mut reader).await?)?;
-            assert_eq!(verdict, Verdict::Accepted);
-        }
-        Ok(())
-    }
-
-    #[tokio::test]
-    async fn members_that_know_tls_give_each_other_no_proof_in_plaintext() -> io::Result<()> {
-        for strips_mark in [false, true] {
-            let (near, far) = tokio::io::duplex(frame::HANDSHAKE_FRAME_MAX_BYTES);
-            let caller = tokio::spawn(async move {
-                let (mut reader, mut writer) = frame::split(Box::new(near));
-                let to = PeerAddress { member: IDENTITY.member, address: String::new(), incarnation: None };
-                let halves = (&mut reader, &mut writer);
-                ask(&Env::system(), &fallback(b"secret"), IDENTITY, &to, Purpose::Probe, halves).await
-            });
-            let (mut from_caller, mut to_caller) = frame::split(Box::new(far));
-            let (mut from_callee, mut to_callee) = connect(fallback(b"secret"));
-
-            let mut hello: Hello = frame::unseal(Kind::PeerHello, &frame::receive(&mut from_caller).await?)?;
-            hello.nonce[KNOWS_TLS.len() - 1] ^= u8::from(strips_mark);
-            frame::send(&mut to_callee, frame::seal(Kind::PeerHello, &hello)?).await?;
-            let challenge = frame::receive(&mut from_callee).await;
-            assert_eq!(challenge.is_ok(), strips_mark);
-
-            if let Ok(challenge) = challenge {
-                frame::send(&mut to_caller, challenge.freeze()).await?;
-                assert!(caller.await?.unwrap_err().to_string().contains("both sides know TLS"));
-                assert!(frame::receive(&mut from_caller).await.is_err(), "the caller has sent a proof");
-            }
-        }
-        Ok(())
+    async fn a_nonce_has_the_prefix_that_release_0_12_requires_and_announces_a_later_release() {
+        assert!(nonce(&Env::system()).starts_with(b"kenger 2"));
+        assert!(!call(b"secret", without_tls(b"secret")).await.unwrap().may_be_too_old);
     }
 
     #[tokio::test]

@@ -4,8 +4,6 @@
 //! The answering side introduces itself first. A probe ends with that. Otherwise the caller checks its own
 //! directory and introduces itself, and the answering side checks its own directory and decides. Each side
 //! stores the other's start only after the other has passed its check.
-//!
-//! Version 0.1 knows no introductions. Newer members announce them in the nonces of the handshake.
 
 use std::io;
 

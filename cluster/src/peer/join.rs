@@ -58,15 +58,15 @@ pub struct ClusterOutline {
     pub id: Option<ClusterId>,
     pub replaces: Vec<ClusterId>,
     pub members: Vec<StaticMember>,
-    /// Members of release 0.3 may call the new member, in plaintext. Only releases before 0.7 read it.
-    pub may_have_old_members: bool,
+    /// Always false. Fields are encoded by position, so it must stay.
+    may_have_old_members: bool,
 }
 
 impl ClusterOutline {
-    pub fn new(status: ClusterStatus, may_have_old_members: bool) -> Self {
+    pub fn new(status: ClusterStatus) -> Self {
         let listed = |MemberStatus { id, peer, api, .. }| StaticMember { id, peer, api };
         let members = status.members.into_iter().map(listed).collect();
-        Self { id: status.cluster_id, replaces: status.replaces, members, may_have_old_members }
+        Self { id: status.cluster_id, replaces: status.replaces, members, may_have_old_members: false }
     }
 }
 

@@ -24,7 +24,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(3);
 /// Connects this member to others, and accepts their connections.
 pub(crate) struct LocalMember {
     pub(crate) env: Env,
-    pub(crate) transport: Arc<Transport>,
+    pub(crate) transport: Transport,
     pub(crate) identity: Arc<LocalIdentity>,
     pub(crate) starts: Arc<Starts>,
     /// Closes all connections.
@@ -77,7 +77,6 @@ impl LocalMember {
         let from = self.identity.peer_identity();
         let remote = handshake::ask(&self.env, &key, from, to, purpose, (&mut reader, &mut writer)).await;
         let remote = remote.inspect_err(|error| self.end_if_denied_for_ever(error))?;
-        self.transport.authenticated(&key);
         Ok((reader, writer, remote))
     }
 
@@ -101,16 +100,12 @@ impl LocalMember {
     }
 
     /// Returns the id of the process that answers at an address. Each start of a member has its own random
-    /// id. `None` if nothing answers, or a member of version 0.1.
+    /// id. `None` if nothing answers.
     pub(super) async fn start_at(&self, to: &PeerAddress) -> Option<StartId> {
         let ask = async {
-            let (mut reader, _writer, remote) = self.connect(to, Purpose::Probe).await?;
-            if remote.introduces {
-                introduction::ask_for_start(&mut reader).await.map(Some)
-            } else {
-                Ok(None)
-            }
+            let (mut reader, _writer, _) = self.connect(to, Purpose::Probe).await?;
+            introduction::ask_for_start(&mut reader).await
         };
-        timeout(START_TIMEOUT, ask).await.ok()?.ok()?
+        timeout(START_TIMEOUT, ask).await.ok()?.ok()
     }
 }

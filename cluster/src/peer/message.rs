@@ -119,8 +119,7 @@ impl Request {
         }
     }
 
-    /// Returns the first schema that has the request. Members of older releases close the connection if they
-    /// get it.
+    /// Returns the first schema that has the request. A member that does not know it closes the connection.
     pub(crate) const fn since(&self) -> Schema {
         match self {
             Request::Position(..)

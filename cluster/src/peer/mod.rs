@@ -8,9 +8,9 @@
 //! requests, and the other answers them in any order. An error shows whether the request can have been acted
 //! on ([`CallError::nothing_happened`]).
 //!
-//! Modules import each other in one direction: `frame`, `identity`, `plaintext`, `raft_message` ← `handshake`, `starts` ← `vitals` ← `gate`,
-//! `message`, `introduction` ← `transport`, `window` ← `progress` ← `connection`, `local`, `addresses`, `join` ← `peers` (calls other
-//! members), `server` (answers them).
+//! Modules import each other in one direction: `frame`, `identity`, `raft_message` ← `handshake`, `starts` ← `vitals` ← `gate`,
+//! `message`, `introduction` ← `transport`, `window` ← `progress` ← `connection`, `local`, `addresses`, `join` ← `release` ← `peers`
+//! (calls other members), `server` (answers them).
 //!
 //! Imported by `raft`, `leader`, `membership`, `lease` and `member`.
 
@@ -27,9 +27,9 @@ mod join;
 mod local;
 mod message;
 mod peers;
-mod plaintext;
 mod progress;
 mod raft_message;
+mod release;
 mod server;
 mod starts;
 #[cfg(test)]
@@ -53,6 +53,7 @@ pub(crate) use message::{
 };
 pub(crate) use peers::Peers;
 pub(crate) use raft_message::VoteRequest;
+pub(crate) use release::release_numbers;
 pub(crate) use server::{Admission, BoxAnswer, BoxDecision, Server, Service};
 pub(crate) use starts::{Refusal, RunningRaft, STARTS_FILE, Starts};
 pub(crate) use transport::Transport;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use kenger_state::Schema;
 use kenger_types::MemberId;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -20,6 +19,7 @@ use super::identity::PeerAddress;
 use super::introduction;
 use super::local::LocalMember;
 use super::message::{Request, Response};
+use super::release;
 use super::vitals::LinkFault;
 use crate::config::StaticMember;
 
@@ -122,14 +122,6 @@ impl Peers {
     ) -> Result<PendingAnswer, CallError> {
         debug_assert!(request.fits(purpose), "{} on a {purpose:?} connection", request.name());
         let connection = self.link(to, purpose).connection().await.map_err(CallError::NotSent)?;
-        if !connection.introduced() && request.since() > Schema::V1 {
-            let reason = format!(
-                "member {} runs version 0.1, which does not know the request \"{}\"; upgrade it first",
-                to.member,
-                request.name()
-            );
-            return Err(CallError::NotSent(reason));
-        }
         connection.send(request).await
     }
 
@@ -334,19 +326,16 @@ impl Link {
 
     async fn connect(&self, to: &PeerAddress, has_stalled: bool) -> io::Result<Connection> {
         let (mut reader, mut writer, remote) = self.local.connect(to, self.purpose).await?;
-        let mut valid = None;
-        match (remote.introduces, self.purpose) {
-            (true, Purpose::Probe) => drop(introduction::ask_for_start(&mut reader).await?),
-            (true, _) => {
-                let halves = (&mut reader, &mut writer);
-                valid = Some(introduction::ask(&self.local.starts, &remote.identity, halves).await?);
+        let stop = if self.purpose == Purpose::Probe {
+            introduction::ask_for_start(&mut reader).await?;
+            self.local.stop.clone()
+        } else {
+            if remote.may_be_too_old {
+                release::check(to.member, &release::ask(&self.local, to).await?).map_err(denied)?;
             }
-            (false, _) => self.local.starts.check_old_release(self.to.member).map_err(denied)?,
-        }
-        let stop = valid.as_ref().unwrap_or(&self.local.stop);
-        let halves = (reader, writer);
-        let transport = Arc::clone(&self.local.transport);
-        let connection = Connection::start(halves, remote.introduces, self.purpose, transport, stop);
+            introduction::ask(&self.local.starts, &remote.identity, (&mut reader, &mut writer)).await?
+        };
+        let connection = Connection::start((reader, writer), self.purpose, &stop);
 
         // Votes, heartbeats and vitals are small, and must pass wherever they can.
         if has_stalled && self.purpose != Purpose::Control {

@@ -4,18 +4,16 @@
 //! immediately. It also confirms each part of a large request. So only a broken link or a frozen process is silent.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::SinkExt;
-use kenger_state::Schema;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep};
 
 use super::frame::{self, FrameWriter};
 use super::message::{Request, UNAWAITED_ID};
-use super::transport::Transport;
 use super::window::Window;
 use crate::codec::Kind;
 
@@ -33,8 +31,7 @@ pub(super) struct Progress {
 #[derive(Default)]
 struct State {
     window: Window,
-    /// False until the first ping, which needs schema V7.
-    gets_receipts: bool,
+    has_pinged: bool,
     /// Includes requests whose callers have given up.
     unanswered: u64,
     /// Cleared by each check for silence.
@@ -50,10 +47,7 @@ impl Progress {
     }
 
     fn count_write(&self) {
-        let mut state = self.lock();
-        if state.gets_receipts {
-            state.window.count_write(Instant::now());
-        }
+        self.lock().window.count_write(Instant::now());
     }
 
     pub(super) fn count_arrival(&self) {
@@ -72,10 +66,9 @@ impl Progress {
         self.receipt.notify_one();
     }
 
-    /// Returns for how long a receipt has been overdue. Zero if the other member sends none, because it may only be busy.
+    /// Returns for how long a receipt has been overdue.
     pub(super) fn stalled_for(&self) -> Duration {
-        let state = self.lock();
-        state.silent_since.filter(|_| state.gets_receipts).map_or(Duration::ZERO, |since| since.elapsed())
+        self.lock().silent_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Returns when requests that had to wait for the link last moved on.
@@ -83,13 +76,13 @@ impl Progress {
         self.lock().advanced_at
     }
 
-    /// Returns when the connection has been silent for longer than `limit` allows, which is told whether there are receipts.
-    pub(super) async fn until_silent(&self, limit: impl Fn(bool) -> Duration) {
+    /// Returns when the connection has been silent for longer than `limit`.
+    pub(super) async fn until_silent(&self, limit: Duration) {
         loop {
             sleep(SILENCE_CHECK).await;
             let mut state = self.lock();
             // The first ping measures the round trip, which is best done before there is work.
-            if !state.gets_receipts {
+            if !state.has_pinged {
                 self.ping_due.notify_one();
             }
             if std::mem::take(&mut state.has_received) || state.unanswered == 0 {
@@ -97,7 +90,7 @@ impl Progress {
             }
 
             match state.silent_since {
-                Some(since) if since.elapsed() >= limit(state.gets_receipts) => return,
+                Some(since) if since.elapsed() >= limit => return,
                 Some(_) => {}
                 None => {
                     state.silent_since = Some(Instant::now());
@@ -112,7 +105,6 @@ impl Progress {
 pub(super) struct PacedWriter<'a> {
     pub(super) writer: FrameWriter,
     pub(super) progress: &'a Progress,
-    pub(super) transport: Arc<Transport>,
 }
 
 impl PacedWriter<'_> {
@@ -132,7 +124,7 @@ impl PacedWriter<'_> {
                     None => return SinkExt::<Bytes>::close(&mut self.writer).await,
                 },
             };
-            if next.is_none() || !self.progress.lock().gets_receipts {
+            if next.is_none() || !self.progress.lock().has_pinged {
                 self.ping()?;
             }
 
@@ -156,10 +148,6 @@ impl PacedWriter<'_> {
     async fn write(&mut self, mut frame: &[u8]) -> io::Result<()> {
         self.progress.lock().unanswered += 1;
         self.buffer(&frame::length_prefix(frame)?);
-        if !self.progress.lock().gets_receipts {
-            self.buffer(frame);
-            return self.flush().await;
-        }
 
         while !frame.is_empty() {
             let Some(piece_bytes) = self.progress.lock().window.next_piece(Instant::now()) else {
@@ -181,16 +169,12 @@ impl PacedWriter<'_> {
     }
 
     fn ping(&mut self) -> io::Result<()> {
-        if !self.transport.supports(Schema::V7) {
-            return Ok(());
-        }
-
         let ping = frame::seal(Kind::PeerRequest, &(UNAWAITED_ID, Request::Ping(Bytes::new())))?;
         self.buffer(&frame::length_prefix(&ping)?);
         self.buffer(&ping);
 
         let mut state = self.progress.lock();
-        state.gets_receipts = true;
+        state.has_pinged = true;
         state.window.count_ping();
         Ok(())
     }

@@ -23,6 +23,7 @@ use super::introduction;
 use super::join::{self, JoinRequest, JoinResponse};
 use super::local::LocalMember;
 use super::message::{Request, Response, UNAWAITED_ID};
+use super::release;
 use super::starts::StartId;
 use super::transport::Channel;
 use crate::codec::Kind;
@@ -69,11 +70,6 @@ pub(crate) trait Admission: Send + Sync + 'static {
 
     /// Called if a leader has sent entries that only newer releases can read, so that this member cannot follow it.
     fn cannot_follow(&self, _reason: &str) {}
-
-    /// Returns true if this member has no cluster and no member to ask, but one may call and claim it.
-    fn awaits_claim(&self) -> bool {
-        false
-    }
 
     /// Responds to a process that has proved the secret and wants to become a member.
     fn join(&self, _request: JoinRequest) -> BoxFuture<'_, JoinResponse> {
@@ -217,7 +213,7 @@ impl Server {
         activity: &Arc<Activity>,
     ) -> io::Result<(Channel, Admitted)> {
         let deadline = self.local.env.now() + HANDSHAKE_TIMEOUT;
-        let accepting = self.local.transport.accept(stream, self.admission.awaits_claim());
+        let accepting = self.local.transport.accept(stream);
         let mut channel = timeout_at(deadline, accepting).await??;
 
         let admitted = match channel.protocol {
@@ -234,16 +230,16 @@ impl Server {
         address: SocketAddr,
         activity: &Arc<Activity>,
     ) -> io::Result<Admitted> {
-        let LocalMember { env, transport, identity, starts, .. } = &*self.local;
+        let LocalMember { env, identity, starts, .. } = &*self.local;
         let answering = handshake::answer(env, key, identity.peer_identity(), (&mut *reader, &mut *writer));
         let answering = timeout_at(deadline, answering).await??;
-        transport.authenticated(key);
         let _proved = activity.in_use();
         self.remember(address.ip());
         let mut admitted = self.admission.admit(&answering.hello).await;
-        if !answering.hello.introduces() {
-            let checked = starts.check_old_release(answering.hello.from.member);
-            admitted = checked.map_err(Denial::from).and(admitted);
+        if admitted.is_ok()
+            && let Err(reason) = self.check_release(&answering.hello).await
+        {
+            admitted = Err(reason.into());
         }
         let (hello, service) = match admitted {
             Ok(service) => (answering.accept().await?, service),
@@ -252,13 +248,22 @@ impl Server {
                 return Err(denial.into());
             }
         };
-        let valid = if hello.introduces() {
-            let at_address = self.start_at_address(hello.from.member);
-            introduction::answer(starts, &hello, at_address, (reader, writer)).await?
-        } else {
-            None
-        };
+        let at_address = self.start_at_address(hello.from.member);
+        let valid = introduction::answer(starts, &hello, at_address, (reader, writer)).await?;
         Ok(Admitted::Member { hello, service, valid: valid.unwrap_or_else(|| self.local.stop.child_token()) })
+    }
+
+    /// Fails if the caller's release is too old. A caller that cannot be asked passes, because a joining member knows no
+    /// addresses yet. That is safe: this member needs its own connections to be elected, and those never pass unasked.
+    async fn check_release(&self, hello: &Hello) -> Result<(), String> {
+        if !hello.may_be_too_old() || hello.purpose == handshake::Purpose::Probe {
+            return Ok(());
+        }
+        let member = hello.from.member;
+        let Some(address) = self.admission.address_of(member) else { return Ok(()) };
+
+        let to = PeerAddress { member, address, incarnation: Some(hello.from.incarnation) };
+        release::ask(&self.local, &to).await.map_or(Ok(()), |release| release::check(member, &release))
     }
 
     async fn start_at_address(&self, member: MemberId) -> Option<StartId> {

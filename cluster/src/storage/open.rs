@@ -4,8 +4,6 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use kenger_state::Schema;
-
 use super::data_dir::DataDir;
 use super::engine::{EngineOpenError, LogEngine, MetaKey, RedbEngine, SledEngine};
 use super::fatal::FatalStoreError;
@@ -23,8 +21,6 @@ use crate::error::StartError;
 pub(crate) struct Opened {
     pub(crate) log_store: LogStore,
     pub(crate) snapshots: Snapshots,
-    /// The newest schema of anything that was stored before this start, applied or not.
-    pub(crate) schema: Schema,
     /// See [`LogStore::put_peers`].
     pub(crate) peers: Option<Vec<u8>>,
     pub(crate) stats: Arc<StorageStats>,
@@ -114,7 +110,6 @@ pub(super) fn assemble(
         required.set_snapshot(data_dir.snapshot_path().join(&snapshot.file_name));
     }
 
-    let schema = data_dir.as_ref().map(DataDir::schema).unwrap_or_default();
     let parts = WriterParts {
         engine,
         purge_through: recovered.purge_through,
@@ -129,7 +124,7 @@ pub(super) fn assemble(
     let snapshots = snapshots(writer.clone(), Arc::clone(&required), fatal.clone());
     let peers = recovered.peers.take();
     let log_store = LogStore::new(recovered, writer, Arc::clone(&stats), fatal.clone());
-    Ok(Opened { log_store, snapshots, schema, peers, stats, required, fatal })
+    Ok(Opened { log_store, snapshots, peers, stats, required, fatal })
 }
 
 fn open_engine(

@@ -32,8 +32,13 @@ impl Keyring {
     pub(super) fn open(disk: &dyn Disk, config: &MemberConfig) -> Result<Self, StartError> {
         let stored = read_generated(disk, config)?;
         if stored.is_none() && config.peer_secret.is_generated() {
-            files::replace_file(disk, &config.data_dir, GENERATED_SECRET_FILE, config.peer_secret.verbatim())
-                .map_err(|error| unusable(config, &error))?;
+            files::replace_file(
+                disk,
+                &config.data_dir,
+                GENERATED_SECRET_FILE,
+                config.peer_secret.normalized(),
+            )
+            .map_err(|error| unusable(config, &error))?;
         }
         Ok(Self::new(config, stored))
     }

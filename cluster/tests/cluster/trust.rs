@@ -271,7 +271,7 @@ async fn neither_an_empty_nor_a_restarted_member_responds_in_plaintext() {
     let mut restarted = Cluster::started(1, StoreKind::Redb).await;
     pin(&restarted).await.unwrap();
     restarted.stop(1).await;
-    assert!(restarted.start(1).await.unwrap().requires_tls_of_peers());
+    restarted.start(1).await.unwrap();
 
     let caller = empty.config(2).clone();
     for mut cluster in [empty, restarted] {

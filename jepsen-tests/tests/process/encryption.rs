@@ -9,24 +9,23 @@ use jepsen_tests::harness::{
     within_namespaces,
 };
 use kenger_types::Metadata;
-use sha2::{Digest, Sha256};
 
 use crate::node_address;
 use crate::python::{python, repository, run};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// Members have other loopback addresses.
-pub(crate) const NODE_HOST: &str = "127.0.0.1";
+const NODE_HOST: &str = "127.0.0.1";
 const NAMESPACE: &str = "confidential";
 
 /// The captured streams from and to the ports of members.
-pub(crate) struct Traffic {
-    pub(crate) api: Vec<CapturedStream>,
-    pub(crate) peer: Vec<CapturedStream>,
+struct Traffic {
+    api: Vec<CapturedStream>,
+    peer: Vec<CapturedStream>,
 }
 
 impl Traffic {
-    pub(crate) fn of(cluster: &Cluster, capture: Capture) -> Self {
+    fn of(cluster: &Cluster, capture: Capture) -> Self {
         let mut streams = capture.finish();
         let mut take = |address: fn(&Cluster, MemberId) -> String| {
             let ports: Vec<_> =
@@ -36,11 +35,10 @@ impl Traffic {
         Self { api: take(Cluster::api_address), peer: take(Cluster::peer_address) }
     }
 
-    pub(crate) fn assert_encrypted(&self, settings: &Settings) {
+    fn assert_encrypted(&self, settings: &Settings) {
         assert!(!self.api.is_empty() && !self.peer.is_empty(), "nothing was captured");
 
-        let secrets =
-            [&settings.token, &settings.peer_secret, &members_token(settings), NODE_HOST, NAMESPACE];
+        let secrets = [&settings.token, &settings.peer_secret, NODE_HOST, NAMESPACE];
         for stream in self.api.iter().chain(&self.peer) {
             let CapturedStream { from, to, bytes } = stream;
             assert!(
@@ -55,13 +53,8 @@ impl Traffic {
     }
 }
 
-pub(crate) fn reveals(streams: &[CapturedStream], text: &str) -> bool {
+fn reveals(streams: &[CapturedStream], text: &str) -> bool {
     streams.iter().any(|stream| stream.contains(text))
-}
-
-/// Returns the admin token that release 0.3 derives from the peer secret for `--join`.
-pub(crate) fn members_token(settings: &Settings) -> String {
-    format!("{:x}", Sha256::digest(format!("kenger: the token of members{}", settings.peer_secret)))
 }
 
 /// Starts v1 under `kenger run`, v2 with the Python SDK, and a gateway. They have only a pinned token.
@@ -121,8 +114,7 @@ fn founding_join_registration_and_rollout_are_encrypted() {
         }
         Traffic::of(&cluster, capture).assert_encrypted(cluster.settings());
 
-        // The control: a capture does show what a plaintext client sends. `mixed_releases` has the controls
-        // for peer ports and the members' token.
+        // The control: a capture does show what a plaintext client sends.
         let capture = Capture::start(&namespaces);
         let token = &cluster.settings().token;
         let plaintext = Api::new(1, &cluster.api_address(1), Some(token));

@@ -1,8 +1,6 @@
-//! A cluster of release 0.1 is upgraded to this release member by member, and loses nothing.
+//! A cluster is upgraded to this release and loses nothing: member by member from the latest release, and otherwise all at once.
 
-use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jepsen_tests::harness::{
@@ -14,8 +12,7 @@ use kenger_types::{Metadata, Node};
 use crate::node_address;
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// The exit code of a member that cannot use its data directory.
-const DATA_DIR_UNUSABLE: i32 = 74;
+const NO_OLD_BIN: &str = "KENGER_OLD_BIN is not set; `cargo xtask test --all` builds the earlier releases";
 
 /// Writes, reads, sends heartbeats and subscribes to the feed at each member. Checks that each member has
 /// exactly the nodes that were registered so far.
@@ -51,26 +48,6 @@ async fn check_all_members(cluster: &Cluster, nodes: &mut Vec<Node>, step: &str)
     }
 }
 
-/// Returns for each member whether its data directory has the format of release 0.1.
-fn have_old_format(cluster: &Cluster) -> Vec<bool> {
-    let manifest = |id| fs::read_to_string(cluster.data_dir(id).join("store.json")).unwrap();
-    cluster.ids().into_iter().map(|id| manifest(id).contains("\"format\": 1,")).collect()
-}
-
-/// Returns all files in a directory with their contents.
-fn read_directory(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let mut files = BTreeMap::new();
-    for entry in fs::read_dir(directory).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            files.append(&mut read_directory(&path));
-        } else {
-            files.insert(path.clone(), fs::read(path).unwrap());
-        }
-    }
-    files
-}
-
 /// Returns the last log index in a member's newest snapshot, from the file name `snap-TERM-INDEX-CHECKSUM`.
 fn snapshot_index(cluster: &Cluster, id: MemberId) -> u64 {
     let names = fs::read_dir(cluster.data_dir(id).join("snapshots")).unwrap();
@@ -89,11 +66,8 @@ async fn replace_leader(cluster: &mut Cluster, id: MemberId) {
 }
 
 #[tokio::test]
-async fn a_cluster_of_release_0_1_is_upgraded_member_by_member() {
-    let Some(old) = old_kenger() else {
-        let reason = "there is no program of release 0.1; `cargo xtask test --all` builds it";
-        return skip("a_cluster_of_release_0_1_is_upgraded_member_by_member", reason);
-    };
+async fn a_cluster_of_the_latest_release_is_upgraded_member_by_member() {
+    let Some(old) = old_kenger() else { return skip("a rolling upgrade", NO_OLD_BIN) };
     let new = kenger();
     let settings = Settings {
         program: Some(old.clone()),
@@ -134,28 +108,50 @@ async fn a_cluster_of_release_0_1_is_upgraded_member_by_member() {
     check_all_members(&cluster, &mut nodes, "after-a-snapshot").await;
 
     // As long as one member has the old release, the others can be downgraded.
-    assert_eq!(have_old_format(&cluster), [true; 3]);
     cluster.restart_with(2, &old).await;
     check_all_members(&cluster, &mut nodes, "downgraded").await;
     cluster.restart_with(2, &new).await;
 
     cluster.restart_with(3, &new).await;
-    eventually("the schema is raised", LIMIT, async || have_old_format(&cluster) == [false; 3]).await;
     check_all_members(&cluster, &mut nodes, "new").await;
+}
 
-    // From then on the old release refuses the data directory, and leaves it unchanged.
-    cluster.stop(3).await;
-    let before = read_directory(&cluster.data_dir(3));
-    cluster.set_program(3, &old);
-    cluster.start_member(3);
-    let (status, log) = cluster.wait_for_exit(3, LIMIT).await;
-    assert_eq!(status.code(), Some(DATA_DIR_UNUSABLE), "{log}");
-    let manifest: serde_json::Value =
-        serde_json::from_slice(&before[&cluster.data_dir(3).join("store.json")]).unwrap();
-    assert!(log.contains(&format!("format {}", manifest["format"])), "{log}");
-    assert!(read_directory(&cluster.data_dir(3)) == before, "the old release changed the data directory");
-    cluster.set_program(3, &new);
-    cluster.start_member(3);
+#[tokio::test]
+async fn members_of_release_0_11_are_refused_until_all_are_restarted() {
+    const REFUSAL: &str = "runs release 0.11.0, which cannot share a cluster";
+
+    let Some(old) = old_kenger() else { return skip("the refusal of release 0.11", NO_OLD_BIN) };
+    let mut cluster = Cluster::start(Settings { program: Some(old.clone()), ..Settings::default() }).await;
+    let mut nodes = Vec::new();
+    check_all_members(&cluster, &mut nodes, "old").await;
+
+    // A rolling upgrade, by mistake. The old members keep their majority.
+    cluster.stop(1).await;
+    cluster.set_program(1, &kenger());
+    cluster.start_member(1);
+    for id in cluster.ids() {
+        let log = cluster.directory().join(format!("member-{id}.log"));
+        let is_logged = async || fs::read_to_string(&log).unwrap().contains(REFUSAL);
+        eventually("the refusal is logged", LIMIT, is_logged).await;
+    }
+    let node = node_address("beside-a-new-member");
+    let register = async || {
+        let reply = cluster.api(2).register(&node, Metadata::default()).await;
+        reply.is_acknowledged().then(|| reply.acknowledged())
+    };
+    nodes.push(eventually_some("the old members accept a write", LIMIT, register).await);
+    assert!(!cluster.api(1).is_ready().await);
+
+    cluster.restart_with(1, &old).await;
+    check_all_members(&cluster, &mut nodes, "rolled-back").await;
+
+    for id in cluster.ids() {
+        cluster.stop(id).await;
+        cluster.set_program(id, &kenger());
+    }
+    for id in cluster.ids() {
+        cluster.start_member(id);
+    }
     cluster.wait_until_all_ready().await;
-    check_all_members(&cluster, &mut nodes, "at-the-end").await;
+    check_all_members(&cluster, &mut nodes, "new").await;
 }

@@ -108,8 +108,7 @@ impl Given {
     }
 }
 
-/// Keeps a UTF-8 byte order mark, which is part of the secret for peers of release 0.3 and earlier. The
-/// handshake ignores it between newer members.
+/// Takes any valid UTF-8 as it is. [`PeerSecret`] drops a byte order mark.
 fn read_secret(path: &str) -> Result<String, Box<dyn Error>> {
     let bytes = read_bytes(File::open(path)?)?;
     let text = str::from_utf8(&bytes).map(Into::into).or_else(|_| decode(&bytes))?;

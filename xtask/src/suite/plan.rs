@@ -21,13 +21,6 @@ const TEST_GO: &str = "KENGER_TEST_GO";
 /// proptest prefers this to the seed in a test's source.
 const PROPERTY_SEED: &str = "PROPTEST_RNG_SEED";
 
-/// The earlier releases that upgrades start from, with the names of the steps that build them.
-const RELEASES: [(&str, &str); 3] = [
-    ("build of the latest release", upgrade::LATEST_RELEASE),
-    ("build of 0.3", upgrade::RELEASE_0_3),
-    ("build of 0.1", upgrade::FIRST_RELEASE),
-];
-
 /// Clusters under faults mostly wait, so several run concurrently.
 const CLUSTERS: &str = "3";
 
@@ -127,9 +120,9 @@ impl Suite {
             ("doc tests", Ok(lints::doc_tests())),
             ("rustdoc", Ok(lints::rustdoc())),
         ];
-        builds.extend(RELEASES.map(|(name, commit)| {
-            (name, self.require_commit(commit).map(|()| upgrade::build_command(&self.root, commit)))
-        }));
+        let latest = upgrade::LATEST_RELEASE;
+        let build = self.require_commit(latest).map(|()| upgrade::build_command(&self.root, latest));
+        builds.push(("build of the latest release", build));
 
         // Each of them holds cargo's lock, so they take turns.
         let mut steps: Vec<Option<BackgroundStep>> = Vec::new();
@@ -244,14 +237,13 @@ impl Suite {
             suite.run(command.args(["--nemesis", "during-upgrade", "--workload", "gateway,probes"]))
         });
         self.with_release("rollouts with the latest release", upgrade::LATEST_RELEASE, |suite| {
-            let tests = rust_tests::named(tests, rust_tests::MIXED_RELEASES);
-            suite.run_tests(tests.filter(|test| !test.id.starts_with(rust_tests::PLAINTEXT_MEMBERS)))
-        });
-        self.with_release("rollouts and upgrade with 0.3", upgrade::RELEASE_0_3, |suite| {
             suite.run_tests(rust_tests::named(tests, rust_tests::MIXED_RELEASES))
         });
-        self.with_release("upgrade from 0.1", upgrade::FIRST_RELEASE, |suite| {
-            suite.run_tests(rust_tests::named(tests, rust_tests::UPGRADE))
+        self.with_release("rolling upgrade", upgrade::LATEST_RELEASE, |suite| {
+            suite.run_tests(rust_tests::named(tests, rust_tests::ROLLING_UPGRADE))
+        });
+        self.with_release("refusal of old members", upgrade::RELEASE_0_11, |suite| {
+            suite.run_tests(rust_tests::named(tests, rust_tests::OLD_MEMBERS))
         });
     }
 

@@ -13,7 +13,7 @@ use crate::storage::Position;
 #[display("{_0:032x}")]
 pub(crate) struct StartId(pub(super) u128);
 
-/// Gives its message a schema that members of version 0.1 do not know.
+/// Its messages and records have schema V2 or later.
 impl Serialize for StartId {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         since::needs(Schema::V2);

@@ -59,7 +59,6 @@
 //! | copy made while running, put back before anything changed | accepted: nothing is lost |
 //! | copy started beside the running member | the process that does not answer at the member's address ends |
 //! | first start of a cluster, new member, replaced member | accepted: no member remembers this data directory |
-//! | member of version 0.1 | neither checked nor remembered; refused after the cluster was upgraded |
 //!
 //! # What stays undetected
 //!
@@ -79,7 +78,6 @@ use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use kenger_state::Schema;
 use kenger_types::MemberId;
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::WatchReceiver;
@@ -115,8 +113,6 @@ pub(crate) struct Starts {
 /// Gives access to the running Raft.
 pub(crate) struct RunningRaft {
     pub(crate) raft: WatchReceiverOf<TypeConfig, Metrics>,
-    /// The schema of the applied state.
-    pub(crate) schema: Box<dyn Fn() -> Schema + Send + Sync>,
     pub(crate) has_leader: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
@@ -233,21 +229,6 @@ impl Starts {
         }
         let by = MemberId(*append.vote.leader_id().node_id());
         Err(self.refused(Refusal::OtherHistory { by, member: self.me }))
-    }
-
-    /// Checks a member of version 0.1, which does not introduce itself. After the cluster was upgraded, such
-    /// a process can only have an old copy of its data directory.
-    ///
-    /// # Errors
-    /// The cluster has been upgraded.
-    pub(crate) fn check_old_release(&self, member: MemberId) -> Result<(), String> {
-        if self.running.get().is_some_and(|running| (running.schema)() > Schema::V1) {
-            return Err(format!(
-                "member {member} runs version 0.1, but the cluster has been upgraded: start it with the newer release \
-                 and its latest data directory"
-            ));
-        }
-        Ok(())
     }
 
     /// Ends this member, unless the refusal concerns only the connection.

@@ -58,7 +58,7 @@ impl Process {
         let (fatal, stop) = (Arc::new(FirstFatalError::default()), CancellationToken::new());
         let (log, peers) = (store.log_store.clone(), store.peers.as_deref());
         let starts = Starts::begin(&identity, &env, log, peers, Arc::clone(&fatal), stop.clone()).unwrap();
-        let transport = Arc::new(Transport::new(&env, &config).unwrap());
+        let transport = Transport::new(&env, &config).unwrap();
         let local = LocalMember { env, transport, identity, starts: Arc::new(starts), stop };
         Self { local: Arc::new(local), fatal, store }
     }

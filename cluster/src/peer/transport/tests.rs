@@ -1,9 +1,8 @@
-//! Tests the gate and the fallback to plaintext against peers that break the rules.
+//! Tests the gate against peers that break the rules.
 
 use std::path::Path;
 
 use bytes::Bytes;
-use kenger_state::Schema;
 use kenger_tls::peer::ChannelBinding;
 use kenger_tls::{Authority, Side};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -23,7 +22,7 @@ fn secret(digit: u8) -> PeerSecret {
 /// Returns the transport of a member. The first digit stands for its current secret, a second for its previous one.
 fn member(digits: &str) -> Transport {
     let mut secrets = digits.bytes().map(secret);
-    let mut config = config(1, secrets.next().unwrap().verbatim(), Path::new("unused"));
+    let mut config = config(1, secrets.next().unwrap().normalized(), Path::new("unused"));
     config.previous_peer_secret = secrets.next();
     Transport::new(&Env::system(), &config).unwrap()
 }
@@ -47,7 +46,7 @@ struct Stranger {
 impl Stranger {
     async fn connect(change: impl FnOnce(&mut ClientConfig)) -> Self {
         let (near, far) = tokio::io::duplex(READ_BUFFER_BYTES);
-        let is_admitted = tokio::spawn(async move { member("1").accept(Box::new(far), false).await.is_ok() });
+        let is_admitted = tokio::spawn(async move { member("1").accept(Box::new(far)).await.is_ok() });
 
         let mut config = tls::client_config(Protocol::Peer).unwrap();
         change(&mut config);
@@ -91,7 +90,7 @@ async fn both_protocols_admit_exactly_the_members_that_share_a_secret() {
         ] {
             let (called, accepted) =
                 tokio::join!(async { member(caller).connect(&address, protocol).await }, async {
-                    member(callee).accept(next(&listener).await, false).await
+                    member(callee).accept(next(&listener).await).await
                 },);
             let expected = if is_admitted { Ok(protocol) } else { Err(io::ErrorKind::PermissionDenied) };
             for outcome in [called, accepted] {
@@ -171,52 +170,23 @@ async fn a_relay_that_terminates_tls_can_neither_forward_nor_reflect_a_proof() {
 }
 
 #[tokio::test]
-async fn only_peers_below_schema_v4_fall_back_to_plaintext() {
-    for (schema, protocol, falls_back) in [
-        (Schema::V3, Protocol::Peer, true),
-        (Schema::V3, Protocol::Join, false),
-        (Schema::V4, Protocol::Peer, false),
-    ] {
-        let (listener, address) = listen().await;
-        let caller = member("1");
-        caller.plaintext.observe(schema);
+async fn a_failed_tls_handshake_is_not_retried_in_plaintext() {
+    let (listener, address) = listen().await;
+    let caller = member("1");
 
-        let (called, ()) =
-            tokio::join!(caller.connect(&address, protocol), async { drop(next(&listener).await) });
-        assert_eq!(called.ok().map(|channel| channel.key.is_fallback()), falls_back.then_some(true));
-    }
+    let (called, ()) =
+        tokio::join!(caller.connect(&address, Protocol::Peer), async { drop(next(&listener).await) });
+
+    assert!(called.err().unwrap().to_string().contains("release 0.12 or later"));
 }
 
 #[tokio::test]
-async fn plaintext_is_accepted_only_while_an_old_peer_is_expected() {
-    let callee = member("1");
-    let call = async |awaits_claim| {
-        let (near, far) = tokio::io::duplex(64);
-        let (_, mut writer) = frame::split(Box::new(near));
-        frame::send(&mut writer, Bytes::from_static(b"hello")).await.unwrap();
-        callee.accept(Box::new(far), awaits_claim).await.map(|channel| (writer, channel))
-    };
-    assert!(call(false).await.is_err());
-    assert!(call(true).await.is_ok());
+async fn a_plaintext_caller_is_rejected_with_the_upgrade_steps() {
+    let (near, far) = tokio::io::duplex(64);
+    let (_, mut writer) = frame::split(Box::new(near));
+    frame::send(&mut writer, Bytes::from_static(b"hello")).await.unwrap();
 
-    callee.plaintext.expect_old_peers();
-    let (_caller, mut open) = call(false).await.unwrap();
-    assert_eq!(frame::receive(&mut open.reader).await.unwrap(), "hello");
+    let error = member("1").accept(Box::new(far)).await.err().unwrap();
 
-    let (ended, ()) =
-        tokio::join!(frame::receive(&mut open.reader), async { callee.plaintext.observe(Schema::V4) });
-    assert_eq!(ended.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
-    callee.plaintext.observe(Schema::V3);
-    callee.plaintext.expect_old_peers();
-    assert!(!callee.plaintext.expects_old_peers());
-    assert!(call(true).await.is_err());
-}
-
-#[tokio::test]
-async fn a_joining_member_never_speaks_plaintext() {
-    let mut config = config(1, b"secret", Path::new("unused"));
-    for joins in [false, true] {
-        config.joins = joins;
-        assert_eq!(Transport::new(&Env::system(), &config).unwrap().plaintext.is_forbidden(), joins);
-    }
+    assert!(error.to_string().contains("stop all members"), "{error}");
 }

@@ -11,7 +11,7 @@ mod tiers;
 
 pub(super) use pool::{PASSED, run};
 pub(super) use programs::{Test, build_programs, build_tests, list, packages};
-pub(super) use tiers::{CONTAINERS, MIXED_RELEASES, PLAINTEXT_MEMBERS, UPGRADE, own_step, tier};
+pub(super) use tiers::{CONTAINERS, MIXED_RELEASES, OLD_MEMBERS, ROLLING_UPGRADE, own_step, tier};
 
 use super::Selection;
 

@@ -8,18 +8,18 @@ use crate::suite::Tier;
 
 /// Tests that need the container image.
 pub(in crate::suite) const CONTAINERS: &str = "xtask::docker ";
-/// Tests that need release 0.1.
-pub(in crate::suite) const UPGRADE: &str = "jepsen-tests::process upgrade::";
-/// Tests that need an earlier release.
+/// Tests that need the latest release.
 pub(in crate::suite) const MIXED_RELEASES: &str = "jepsen-tests::process mixed_releases::";
-/// One of them needs a release whose members talk in plaintext.
-pub(in crate::suite) const PLAINTEXT_MEMBERS: &str =
-    "jepsen-tests::process mixed_releases::the_upgrade_of_plaintext_members";
+/// So does this one.
+pub(in crate::suite) const ROLLING_UPGRADE: &str =
+    "jepsen-tests::process upgrade::a_cluster_of_the_latest_release";
+/// A test that needs a release whose members are refused.
+pub(in crate::suite) const OLD_MEMBERS: &str = "jepsen-tests::process upgrade::members_of_release_0_11";
 /// The first entry that matches names a step which runs the test.
 const OWN_STEP: [(&str, &str); 4] = [
     (CONTAINERS, "containers"),
-    (UPGRADE, "upgrade from 0.1"),
-    (PLAINTEXT_MEMBERS, "rollouts and upgrade with 0.3"),
+    (ROLLING_UPGRADE, "rolling upgrade"),
+    (OLD_MEMBERS, "refusal of old members"),
     (MIXED_RELEASES, "rollouts with the latest release"),
 ];
 
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(tier_of("kenger settings::any", true), Tier::Unit);
         assert_eq!(tier_of("kenger::program dev::readme::any", false), Tier::Default);
         assert_eq!(tier_of("jepsen-tests::process encryption::any", false), Tier::Ci);
-        assert_eq!(tier_of("jepsen-tests::process upgrade::any", false), Tier::All);
+        assert_eq!(tier_of("jepsen-tests::process mixed_releases::any", false), Tier::All);
     }
 
     #[test]
