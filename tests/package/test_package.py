@@ -53,6 +53,41 @@ def test_the_package_depends_on_what_init_and_acme_need():
     assert {entry.split()[0] for entry in depends.split(",")} == {"libc6", "ca-certificates", "nftables"}
 
 
+@pytest.mark.parametrize(
+    ("installed", "member", "is_rejected"),
+    [
+        ("0.11.0-1", "active", True),
+        ("0.9.0-1", "activating", True),
+        ("0.11.0-1", "inactive", False),
+        ("0.11.0-1", "failed", False),
+        ("0.12.0-1", "active", False),
+        ("1.0.0-1", "active", False),
+    ],
+)
+def test_an_upgrade_from_before_0_12_needs_a_stopped_member(tmp_path, installed, member, is_rejected):
+    run("dpkg-deb", "--control", DEB, tmp_path / "control")
+    systemctl = tmp_path / "systemctl"
+    systemctl.write_text(f"""#!/bin/sh
+        [ "$*" = "is-active kenger-member.service" ] && echo {member} && [ {member} = active ]""")
+    systemctl.chmod(0o755)
+
+    # A private /run makes the script find systemd.
+    private = ["unshare", "--map-root-user", "--mount"]
+    if subprocess.run([*private, "true"], check=False).returncode != 0:
+        pytest.skip("this user may not create namespaces")
+    script = 'mount -t tmpfs tmpfs /run && mkdir -p /run/systemd/system && exec "$@"'
+    result = subprocess.run(
+        [*private, "sh", "-c", script, "sh", tmp_path / "control/preinst", "upgrade", installed],
+        env={"PATH": f"{tmp_path}:{os.environ['PATH']}"},
+        check=False,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
+
+    assert result.returncode == int(is_rejected), result.stderr
+    assert re.findall(r"systemctl (\w+) kenger-member", result.stderr) == (["stop", "start"] if is_rejected else [])
+
+
 @pytest.mark.parametrize("command", COMMANDS)
 def test_the_command_has_the_version_of_the_package(usr, command):
     version = run("dpkg-deb", "--field", DEB, "Version").rpartition("-")[0]
