@@ -13,6 +13,10 @@ import stored
 from launcher import ADMIN_PORT, PROXY_PORT, TIMEOUT_SECONDS, environment, fetch, new_host, request
 from member import Member, has_endpoint
 
+# The names of all releases.
+RELEASED = Path(__file__).with_name("interface.txt")
+# Only debug builds read it.
+TEST_VARIABLE = "KENGER_MUTANT"
 VARIABLE = r"KENGER_[A-Z_]*[A-Z]"
 PATH = r"""(?<=[ "`])/(?:(?:api|compat)/[\w/-]+\w|[a-z]+|ui/[a-z]*|openapi\.json)(?=["`\n])"""
 # With these, `--check` succeeds and prints every setting.
@@ -65,9 +69,9 @@ def settings(kenger: Path, mentions: str) -> Iterator[str]:
         yield from (f"setting kenger {command} {key}" for key in keys)
 
     for command, lines in unset.items():
-        # Each probe is a process, and an interface.txt says which command reads a variable.
+        # Each probe is a process, and interface.txt says which command reads a variable.
         listed = re.findall(rf"^variable kenger {command} (\w+)$", mentions, re.MULTILINE)
-        for variable in set(listed or re.findall(VARIABLE, mentions)):
+        for variable in set(listed or re.findall(VARIABLE, mentions)) - {TEST_VARIABLE}:
             if check(command, **{variable: "not\x01valid"}) != lines:
                 yield f"variable kenger {command} {variable}"
 

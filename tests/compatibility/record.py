@@ -117,15 +117,14 @@ def record_machine(kenger: Path, output: Path) -> None:
         write_archive(output / "machine.txz", first.root, machine.DIRECTORIES)
 
 
-def record_interface(kenger: Path, source: Path, output: Path) -> None:
+def record_interface(kenger: Path, source: Path) -> None:
     files = [*source.glob("**/src/**/*.rs"), *source.glob("docs/*.md"), source / "README.md"]
     mentions = "\n".join(file.read_text() for file in files)
     with temporary_directory() as directory:
         lines = interface.collect(kenger, directory, source, mentions)
 
-    for earlier in RELEASES.glob("*/interface.txt"):
-        lines -= set(earlier.read_text().splitlines())
-    (output / "interface.txt").write_text("".join(f"{line}\n" for line in sorted(lines)))
+    lines |= set(interface.RELEASED.read_text().splitlines())
+    interface.RELEASED.write_text("".join(f"{line}\n" for line in sorted(lines)))
 
 
 def main() -> None:
@@ -147,7 +146,7 @@ def main() -> None:
         record_machine(kenger, output)
     with temporary_directory() as directory, Member(directory, kenger=kenger) as member:
         ended_nodes.record(member, output / "ended.cache")
-    record_interface(kenger, arguments.source, output)
+    record_interface(kenger, arguments.source)
 
 
 if __name__ == "__main__":

@@ -20,7 +20,7 @@ import stored
 import webhook
 from launcher import KENGER, ROOT, TIMEOUT_SECONDS, environment, eventually, fetch, new_host, request, wait_until
 from member import Member
-from recordings import RELEASES, extract, is_since, recordings
+from recordings import extract, is_since, recordings
 from three_members import UNACKNOWLEDGED, ThreeMembers
 
 # Recorded and right values. Clients could not register the first weight again, and truncated the second.
@@ -260,7 +260,7 @@ def test_gateway_remembers_a_node_that_has_ended(recording, tmp_path):
 
 
 def test_interface_only_grows(tmp_path):
-    released = "".join(file.read_text() for file in RELEASES.glob("*/interface.txt"))
+    released = interface.RELEASED.read_text()
     assert released
 
     missing = sorted(set(released.splitlines()) - interface.collect(KENGER, tmp_path, ROOT, released))
