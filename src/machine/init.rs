@@ -26,7 +26,7 @@ pub(crate) struct InitCommand {
     #[arg(long, value_name = "URL", requires = "acme_agree_terms")]
     acme_directory: Option<String>,
     /// PEM file with the roots that verify the directory's server [default: the system's roots]
-    #[arg(long, value_name = "FILE", requires = "acme_directory", alias = "acme-ca-file")]
+    #[arg(long, value_name = "FILE", requires = "acme_directory")]
     acme_directory_ca: Option<PathBuf>,
     /// Contact address of the ACME account
     #[arg(long, value_name = "ADDRESS", requires = "acme_agree_terms")]

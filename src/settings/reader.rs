@@ -169,12 +169,6 @@ impl Entry<'_> {
         self
     }
 
-    /// Also accepts the name that the setting had in the files of earlier releases.
-    pub(super) fn formerly(mut self, key: &str) -> Self {
-        self.values.extend(self.reader.given.take_from_file(key));
-        self
-    }
-
     /// Replaces the name of the variable.
     pub(super) fn variable(mut self, name: &str) -> Self {
         self = self.or_variable(name);

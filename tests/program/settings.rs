@@ -350,14 +350,11 @@ fn the_file_has_members_tokens_and_listeners_as_tables() {
     ));
     output.shows(&format!("tokens = \"ci\", role register, config ({})", file.line(16)));
 
-    // Release 0.1 called the tables `listeners`.
-    for key in ["listen", "listeners"] {
-        let file = File::new(&format!("[[{key}]]\naddress = \"127.0.0.1:7\"\nnamespace = \"shop\"\n"));
-        let output = check(&["gateway"], &["--config", file.path()], &[]);
-        assert_eq!(output.code, OK, "{}", output.errors);
-        output.shows(&format!("listen = 127.0.0.1:7=shop ({})", file.line(1)));
-        output.shows("cache_file = kenger-gateway-127.0.0.1-7.cache (default)");
-    }
+    let file = File::new("[[listen]]\naddress = \"127.0.0.1:7\"\nnamespace = \"shop\"\n");
+    let output = check(&["gateway"], &["--config", file.path()], &[]);
+    assert_eq!(output.code, OK, "{}", output.errors);
+    output.shows(&format!("listen = 127.0.0.1:7=shop ({})", file.line(1)));
+    output.shows("cache_file = kenger-gateway-127.0.0.1-7.cache (default)");
 }
 
 #[test]

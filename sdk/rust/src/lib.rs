@@ -64,15 +64,3 @@ pub use kenger_types as types;
 pub use registration::{KeepOptions, Registration, RegistrationPhase, RegistrationStatus};
 pub use transport::{BoxFuture, Chunks, Connection, Transport, TransportError, TransportResponse};
 pub use watch::{Connected, DisconnectReason, Disconnected, Watch, WatchEvent, WatchOptions};
-
-/// The name of [`EndpointError`] in release 0.1.
-#[deprecated(since = "0.2.0", note = "renamed to `EndpointError`")]
-pub type Failure = EndpointError;
-
-/// The name of [`RegistrationPhase`] in release 0.1.
-#[deprecated(since = "0.2.0", note = "renamed to `RegistrationPhase`")]
-pub type Phase = RegistrationPhase;
-
-/// The name of [`TransportResponse`] in release 0.1.
-#[deprecated(since = "0.2.0", note = "renamed to `TransportResponse`")]
-pub type Arriving = TransportResponse;

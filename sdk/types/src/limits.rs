@@ -28,9 +28,6 @@ pub const BODY_MAX_BYTES: usize = 1 << 20;
 pub const HEARTBEAT_BATCH_MAX_NODES: usize = 5_000;
 /// Longest time that a request may ask a member to wait, in milliseconds (five minutes).
 pub const WAIT_MAX_MS: u64 = 300_000;
-/// The name of [`WAIT_MAX_MS`] in release 0.1.
-#[deprecated(since = "0.2.0", note = "renamed to `WAIT_MAX_MS`")]
-pub const SYNC_WAIT_MAX_MS: u64 = WAIT_MAX_MS;
 /// Length of a gateway's name in bytes.
 pub const GATEWAY_NAME_MAX_BYTES: usize = 128;
 /// Size of a gateway's report in bytes.

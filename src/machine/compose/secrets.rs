@@ -14,8 +14,9 @@ const HAS_PUBLIC_DEMO_TOKEN: &str = "/secrets/member/has-demo-token";
 const GATEWAY_TOKEN: &str = "/secrets/gateway/token";
 const DEMO_TOKEN: &str = "/secrets/demo/token";
 
-/// The defaults of `docker-compose.yml` up to release 0.3.
+/// Controls the demo. Volumes that releases 0.4 to 0.12 have filled may also store it as the admin token.
 const PUBLIC_TOKEN: &str = "change-me";
+/// The default of `docker-compose.yml` up to release 0.3.
 const PUBLIC_PEER_SECRET: &str = "change-me-change-me";
 
 /// An empty argument keeps the stored secret.
@@ -35,12 +36,9 @@ pub(super) async fn store(token: &str, peer_secret: &str, has_public_token: bool
     let has_data = !volumes::members_with("identity.json").is_empty();
     let had_secrets =
         !volumes::members_with(HAS_SECRETS).is_empty() || volumes::read(GATEWAY_TOKEN)?.is_some();
-    if has_data && !had_secrets && volumes::read(PEER_SECRET)?.is_none() {
-        // The data is from release 0.3 or earlier. Scripts may use that token, and that secret may seal the CA.
-        volumes::write(ADMIN_TOKEN, PUBLIC_TOKEN)?;
-        if peer_secret.is_none() {
-            volumes::write(PREVIOUS_PEER_SECRET, PUBLIC_PEER_SECRET)?;
-        }
+    if has_data && !had_secrets && peer_secret.is_none() && volumes::read(PEER_SECRET)?.is_none() {
+        // The data is from before Compose generated secrets, so the public one may seal the CA.
+        volumes::write(PREVIOUS_PEER_SECRET, PUBLIC_PEER_SECRET)?;
     }
 
     if !has_public_token {

@@ -48,7 +48,6 @@ fn listeners(r: &mut Reader) -> Vec<ListenerConfig> {
             "Address to listen on, and the namespace that serves its requests. The flag can be repeated. \
              The file also accepts [[listen]] tables with address and namespace",
         )
-        .formerly("listeners")
         .tables(table)
         .list("IP:PORT=NAMESPACE", |text| fixed(text, ListenerKind::Namespace, "0.0.0.0:18080=web"));
     let http = r

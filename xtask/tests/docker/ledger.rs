@@ -18,14 +18,18 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) struct Ledger<'a> {
     project: &'a Project,
-    token: &'a str,
+    token: String,
     /// Port and weight of acknowledged nodes.
     acknowledged: BTreeMap<u16, u16>,
 }
 
 impl<'a> Ledger<'a> {
-    pub(crate) fn new(project: &'a Project, token: &'a str) -> Self {
-        Self { project, token, acknowledged: BTreeMap::new() }
+    pub(crate) fn new(project: &'a Project, token: &str) -> Self {
+        Self { project, token: token.to_owned(), acknowledged: BTreeMap::new() }
+    }
+
+    pub(crate) fn set_token(&mut self, token: String) {
+        self.token = token;
     }
 
     /// Registers `count` new nodes, by turns through each of these members.
@@ -45,7 +49,7 @@ impl<'a> Ledger<'a> {
         let node = json!({"ns": NAMESPACE, "host": HOST, "port": port, "weight": weight, "ttl_seconds": TTL_SECONDS});
         let mut last = String::new();
         for _ in 0..ATTEMPTS_MAX {
-            match self.project.client().post(&url).bearer_auth(self.token).json(&node).send().await {
+            match self.project.client().post(&url).bearer_auth(&self.token).json(&node).send().await {
                 Ok(answer) if answer.status() == 200 => return,
                 Ok(answer) => last = answer.text().await.unwrap_or_default(),
                 Err(error) => last = error.to_string(),
@@ -67,7 +71,7 @@ impl<'a> Ledger<'a> {
         let url = format!("{}/api/upstream/node/list?ns={NAMESPACE}", self.project.member_url(member));
         let mut last = String::new();
         for _ in 0..ATTEMPTS_MAX {
-            match self.project.client().get(&url).bearer_auth(self.token).send().await {
+            match self.project.client().get(&url).bearer_auth(&self.token).send().await {
                 Ok(answer) if answer.status() == 200 => return nodes(&answer.json().await.unwrap()),
                 Ok(answer) => last = answer.text().await.unwrap_or_default(),
                 Err(error) => last = error.to_string(),

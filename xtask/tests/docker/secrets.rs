@@ -1,7 +1,5 @@
 //! Tests the secrets of `docker-compose.yml`: generated, given, and the public defaults of its earlier versions.
 
-use std::process::Command;
-
 use crate::compose::{MAIN_FILE, MEMBERS, Project, docker};
 use crate::image;
 use crate::ledger::Ledger;
@@ -79,7 +77,7 @@ async fn secrets_are_generated_once_and_given_ones_replace_them() {
 }
 
 #[tokio::test]
-async fn volumes_with_the_public_defaults_keep_data_pin_and_token() {
+async fn volumes_with_the_public_defaults_keep_data_and_pin_and_get_a_secret_token() {
     let Some(image) = image() else { return };
     let mut project = Project::new(&image, "upgraded");
     project.set_files(&["xtask/tests/docker/public-defaults.yml"]);
@@ -91,42 +89,17 @@ async fn volumes_with_the_public_defaults_keep_data_pin_and_token() {
     let first_pin = pin(&project);
 
     project.up().await;
+    assert_eq!(admin_status(&project, PUBLIC_TOKEN).await, 403);
+    ledger.set_token(project.token());
     ledger.check_on(&MEMBERS).await;
     recreate(&project).await;
     ledger.check_on(&MEMBERS).await;
     assert_eq!(pin(&project), first_pin);
     assert_eq!(peer_secret(&project).len(), 64);
-
-    // Once it has had its own secrets, the data never gets the public ones again.
-    project.compose(&["run", "--rm", "-T", "--entrypoint=sh", "secrets", "-c", "rm /secrets/*/*"]);
-    project.compose(&["run", "--rm", "-T", "secrets"]);
-    assert_eq!(project.token().len(), 64);
-}
-
-#[tokio::test]
-async fn the_file_of_release_0_5_runs_this_image_and_shares_its_volumes() {
-    let Some(image) = image() else { return };
-    let released = Command::new("git").args(["show", "db042189:docker-compose.yml"]).output().unwrap();
-    if !released.status.success() {
-        return kenger_testkit::skip("docker: the file of release 0.5", "this clone lacks its commit");
-    }
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, released.stdout).unwrap();
-    let released = file.path().to_str().unwrap();
-
-    let mut project = Project::new(&image, "released");
-    let mut seen = Vec::new();
-    for file in [released, MAIN_FILE, released] {
-        project.set_files(&[file]);
-        project.up().await;
-        assert_eq!(admin_status(&project, PUBLIC_TOKEN).await, 403);
-        seen.push([project.token(), peer_secret(&project), pin(&project)]);
-    }
-    assert!(seen.iter().all(|secrets| *secrets == seen[0]), "{seen:?}");
 }
 
 #[test]
-fn no_secret_is_lost_and_only_old_data_gets_the_public_defaults() {
+fn no_secret_is_lost_and_only_old_data_gets_the_public_peer_secret() {
     let Some(image) = image() else { return };
     let script = include_str!("secrets.sh");
     docker(&["run", "--rm", "--network=none", "--tmpfs=/members", "--entrypoint=sh", &image, "-exc", script]);

@@ -30,19 +30,20 @@ mkdir /members/1 /members/2 /members/3
 touch /members/2/identity.json /members/3/identity.json
 rm ./*
 store "" ""
-fails has token change-me
+[ ! -e previous-peer-secret ]
 
 rm /secrets/*/*
 touch /members/3/compose-has-secrets
 store "" ""
-fails has token change-me
+[ ! -e previous-peer-secret ]
 
 rm /secrets/*/* /members/3/compose-has-secrets
 store "" ""
-has token change-me
+fails has token change-me
 has previous-peer-secret change-me-change-me
 
-# The file for servers replaces that token, and disables the one for the demo for good.
+# The file for servers replaces a stored public admin token, and disables the one for the demo for good.
+printf change-me >token
 NO_PUBLIC_TOKEN=true store "" ""
 fails has token change-me
 rm /secrets/*/* /members/*/identity.json

@@ -75,7 +75,7 @@ Examples:
   kengerctl acme enable --agree-terms --directory https://ca.lan/acme --directory-ca ca.pem")]
 pub(crate) struct AcmeEnableArgs {
     /// Agree to the CA's terms of service (Let's Encrypt: letsencrypt.org/repository)
-    #[arg(long, alias = "agree-tos", required = true)]
+    #[arg(long, required = true)]
     pub(crate) agree_terms: bool,
     /// URL of the CA's directory, or letsencrypt or letsencrypt-staging [default: letsencrypt]
     #[arg(long, value_name = "URL")]

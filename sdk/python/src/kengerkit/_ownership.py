@@ -28,8 +28,8 @@ SILENCE_MAX = 0.6
 #: A bystander reads the node this often per TTL.
 LOOKUPS_PER_TTL = 10
 
-#: A marker in /proc/net/unix: the hash of a node's address, a process and the port, which older releases omit.
-MARKER = re.compile(r"@kengerkit/([0-9a-f]{32})/([0-9]+)(?:/([0-9]+))?")
+#: A marker in /proc/net/unix: the hash of a node's address, a process and the port.
+MARKER = re.compile(r"@kengerkit/([0-9a-f]{32})/([0-9]+)/([0-9]+)")
 
 _markers: "weakref.WeakSet[socket.socket]" = weakref.WeakSet()
 
