@@ -20,7 +20,7 @@ pub(crate) fn run(arguments: &Arguments<Member>) -> ExitCode {
 
     let file = Path::new(&data_dir).join(PIN_FILE);
     if matches!(file.try_exists(), Ok(false)) {
-        let advice = "a member writes it when its cluster has started and all members run release 0.4";
+        let advice = "a member writes it when its cluster has started";
         return fail(exit::IO, &format!("{} does not exist; {advice}", file.display()));
     }
 

@@ -287,7 +287,7 @@ impl Member {
         }
     }
 
-    /// Returns how long ago the leader heard from these nodes, and omits unknown ones. Needs [`Schema::V7`].
+    /// Returns how long ago the leader heard from these nodes, and omits unknown ones.
     ///
     /// # Errors
     /// No leader responded.
@@ -432,10 +432,7 @@ impl Member {
         Box::pin(async move {
             let parts = self.parts();
             let problems = parts.own_problems();
-            parts
-                .tls_reporter
-                .collect(&parts.leader, self.id(), &problems, self.state().schema(), timeout)
-                .await
+            parts.tls_reporter.collect(&parts.leader, self.id(), &problems, timeout).await
         })
     }
 

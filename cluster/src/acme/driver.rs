@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_state::{Schema, Typed};
+use kenger_state::Typed;
 use kenger_types::Revision;
 use kenger_types::log::THROTTLED;
 use tokio::sync::watch::Receiver;
@@ -134,10 +134,8 @@ impl Driver {
 
     /// Returns a job with its hosts for each free slot.
     fn fill_slots(&self, due: Vec<(Job, &Host)>) -> Vec<(Job, Vec<Host>)> {
-        // A leader of release 0.4 could not resume a shared order.
-        let may_share = self.context.state.load().schema() >= Schema::V5;
         let sharing = (self.inventory.config.as_ref())
-            .filter(|_| may_share && due.iter().any(|(job, _)| *job == Job::Order))
+            .filter(|_| due.iter().any(|(job, _)| *job == Job::Order))
             .map(|config| Sharing::new(config, self.inventory.hosts.values(), self.context.now()));
 
         let mut busy: BTreeSet<&String> = self.running.keys().flatten().collect();

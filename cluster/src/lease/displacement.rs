@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_state::{AddressClaim, Command, NodeRecord, Schema, State};
+use kenger_state::{AddressClaim, Command, NodeRecord, State};
 use kenger_types::{NodeStatus, Revision};
 use tokio::sync::watch;
 
@@ -33,7 +33,7 @@ impl Displacer {
             let term = *lead.borrow();
             tokio::time::sleep(CHECK_INTERVAL).await;
             let state = self.state.load();
-            if term.is_none() || term != *lead.borrow() || state.schema() < Schema::V5 {
+            if term.is_none() || term != *lead.borrow() {
                 continue;
             }
 

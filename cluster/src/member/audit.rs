@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kenger_state::audit::{AuditEvent, Retention};
-use kenger_state::{Actor, Command, Schema};
+use kenger_state::{Actor, Command};
 use kenger_types::MemberId;
 use kenger_types::cluster::{MemberProgress, MemberStep};
 use openraft::async_runtime::WatchReceiver;
@@ -19,10 +19,6 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 impl Parts {
     /// See [`Member::record_event`](super::Member::record_event).
     pub(super) async fn record_event(&self, event: AuditEvent, retention: Retention, actor: Actor) {
-        if self.replica.state.load().schema() < Schema::V4 {
-            return;
-        }
-
         let command = Command::RecordEvent { event: event.clone(), retention };
         let error = match timeout(RECORD_TIMEOUT, self.proposer.propose(command, actor.clone())).await {
             Ok(Ok(_)) => return,

@@ -61,14 +61,12 @@ impl Member {
         Box::pin(self.parts().gateways.forget(name, force))
     }
 
-    /// Asks all gateways for reports, and waits for them for a moment. Does nothing while a member runs an earlier release.
+    /// Asks all gateways for reports, and waits for them for a moment.
     ///
     /// # Errors
     /// There is no leader.
     pub fn refresh_gateways(&self) -> BoxFuture<'_, Result<(), ReadError>> {
-        Box::pin(async move {
-            if self.supports(Schema::V3).await { self.parts().gateways.refresh().await } else { Ok(()) }
-        })
+        Box::pin(self.parts().gateways.refresh())
     }
 
     /// Sets the server that evaluates the queries of rollouts while this member leads.

@@ -92,13 +92,7 @@ impl Replica {
         let peers = Peers::new(Arc::clone(&local), config.members.clone());
         let elections =
             Arc::new(ElectionGate::new(env.clone(), config.id, &config.timing, store.log_store.clone()));
-        let network = PeerNetwork::new(
-            env.clone(),
-            config.timing,
-            peers.clone(),
-            Arc::clone(&elections),
-            state.clone(),
-        );
+        let network = PeerNetwork::new(env.clone(), config.timing, peers.clone(), Arc::clone(&elections));
         let me = (config.id, local.identity.incarnation());
         let raft = raft::start(env, me, raft_config, network, store.log_store.clone(), machine).await?;
         compare_incarnation(&raft, &local.identity);

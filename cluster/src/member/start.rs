@@ -103,7 +103,7 @@ pub(super) async fn start(
         obstacles: Arc::clone(&obstacles),
         digest,
         authorities: Arc::clone(&replica.authorities),
-        clock: Arc::new(ClusterClock::new(leader.clone(), replica.state.clone())),
+        clock: Arc::new(ClusterClock::new(leader.clone())),
         disk: watch::Sender::default(),
         health: Arc::clone(&health),
         commit_tests: StatusReporter::test_commits(Arc::clone(&proposer)),

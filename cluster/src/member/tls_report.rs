@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use kenger_state::Schema;
 use kenger_types::api::tls::MemberTls;
 use kenger_types::problem::{Problem, ProblemList};
 use kenger_types::{Extended, MemberId};
@@ -14,7 +13,7 @@ use kenger_types::{Extended, MemberId};
 use crate::leader::LeaderCall;
 use crate::peer::{PeerAddress, Purpose, Request, Response};
 
-/// Members of release 0.4 send no problems.
+/// What only one member knows: its TLS clients, and the problems that it has raised.
 pub type OwnReport = Extended<MemberTls, ProblemList>;
 
 #[derive(Default)]
@@ -40,7 +39,6 @@ impl TlsReporter {
         leader: &LeaderCall,
         own: MemberId,
         own_problems: &[Problem],
-        schema: Schema,
         timeout: Duration,
     ) -> Vec<OwnReport> {
         let metrics = leader.observer.metrics();
@@ -51,7 +49,7 @@ impl TlsReporter {
             if to.member == own {
                 return self.own(own, own_problems.to_vec());
             }
-            ask(leader, &to, schema, timeout).await.unwrap_or_else(|| MemberTls::unreported(to.member).into())
+            ask(leader, &to, timeout).await.unwrap_or_else(|| MemberTls::unreported(to.member).into())
         };
         join_all(members.into_iter().map(report)).await
     }
@@ -63,12 +61,8 @@ impl TlsReporter {
     }
 }
 
-async fn ask(leader: &LeaderCall, to: &PeerAddress, schema: Schema, timeout: Duration) -> Option<OwnReport> {
-    let request = Request::TlsReport;
-    if schema < request.since() {
-        return None;
-    }
-    match leader.peers.call(to, Purpose::Client, &request, timeout).await {
+async fn ask(leader: &LeaderCall, to: &PeerAddress, timeout: Duration) -> Option<OwnReport> {
+    match leader.peers.call(to, Purpose::Client, &Request::TlsReport, timeout).await {
         Ok(Response::TlsReport(json)) => serde_json::from_slice(&json).ok(),
         _ => None,
     }

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kenger_state::Schema;
 use kenger_types::log::THROTTLED;
 use kenger_types::problem::{Problem, Subject};
 use kenger_types::{MemberId, reason, text};
@@ -21,7 +20,6 @@ use tokio::time::{Instant, timeout};
 
 use crate::leader::LeaderCall;
 use crate::peer::{PeerAddress, Purpose, Request, Response};
-use crate::raft::StateHandle;
 
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 /// The same until the time is settled.
@@ -35,15 +33,14 @@ const SKEW_MAX_MS: u64 = 2_000;
 
 pub(crate) struct ClusterClock {
     leader: LeaderCall,
-    state: StateHandle,
     readings: watch::Sender<Readings>,
     /// Begins the next round early.
     wanted: Notify,
 }
 
 impl ClusterClock {
-    pub(crate) fn new(leader: LeaderCall, state: StateHandle) -> Self {
-        Self { leader, state, readings: watch::Sender::default(), wanted: Notify::new() }
+    pub(crate) fn new(leader: LeaderCall) -> Self {
+        Self { leader, readings: watch::Sender::default(), wanted: Notify::new() }
     }
 
     /// Returns the cluster's time in milliseconds since 1970.
@@ -88,7 +85,7 @@ impl ClusterClock {
     /// The only voter must not depend on a member that has failed to join.
     fn decides_alone(&self) -> bool {
         let observer = &self.leader.observer;
-        self.others().is_empty()
+        self.leader.observer.others().is_empty()
             || observer.metrics().membership_config.membership().voter_ids().eq([observer.id().0])
     }
 
@@ -116,7 +113,7 @@ impl ClusterClock {
     /// Reads the other clocks as long as it is polled.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
-            let others = self.others();
+            let others = self.leader.observer.others();
             join_all(others.iter().map(|other| self.read(other, others.len() + 1))).await;
             self.end_round(&others);
 
@@ -129,11 +126,6 @@ impl ClusterClock {
             let interval = if is_settled { READ_INTERVAL } else { UNSETTLED_READ_INTERVAL };
             let _ = timeout(interval, self.wanted.notified()).await;
         }
-    }
-
-    /// Returns no member while one may run a release that would close the connection.
-    fn others(&self) -> Vec<PeerAddress> {
-        if self.state.load().schema() >= Schema::V5 { self.leader.observer.others() } else { Vec::new() }
     }
 
     async fn read(&self, other: &PeerAddress, members: usize) {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_state::{Command, Schema};
+use kenger_state::Command;
 use kenger_types::MemberId;
 use kenger_types::cluster::StateDigest;
 use tokio::sync::watch;
@@ -40,7 +40,7 @@ impl ConsistencyChecks {
                 self.compare(&last).await;
             }
             let has_changed = last.is_none_or(|last| self.reporter.applied_index() > last.index);
-            if has_changed && self.reporter.state.load().schema() >= Schema::V2 {
+            if has_changed {
                 // If it fails, there is another one soon.
                 let _ = self.proposer.propose_here(Command::Checkpoint, Some(term)).await;
             }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kenger_mutant::{self as mutant, Mutant};
-use kenger_state::Schema;
 use kenger_types::cluster::{ClusterDetails, ClusterStatus, DiskStatus, MemberRole, MemberStatus};
 use kenger_types::{Extended, MemberId, Revision};
 use openraft::ServerState;
@@ -75,7 +74,6 @@ impl StatusReporter {
     }
 
     fn report_at(&self, metrics: &Metrics, disk_bytes: u64) -> MemberReport {
-        let schema = self.state.load().schema();
         let led_for = self.changes.led_for(LeadTerm(metrics.current_term.0));
         MemberReport {
             role: self.role_of(metrics),
@@ -87,10 +85,9 @@ impl StatusReporter {
             uptime_seconds: self.leader.env.now().saturating_duration_since(self.started).as_secs(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             digest: self.digest.last(),
-            // A member of release 0.1 would close the connection.
-            disk: self.disk.borrow().filter(|_| schema >= Schema::V2),
+            disk: *self.disk.borrow(),
             trust: self.authorities.report(),
-            leader_seconds: led_for.filter(|_| schema >= Schema::V6).map(|time| time.as_secs()),
+            leader_seconds: led_for.map(|time| time.as_secs()),
         }
     }
 

@@ -84,10 +84,7 @@ fn requests() -> Vec<Request> {
 }
 
 fn vote_request(last_log_id: Option<LogId>, leadership_transfer_from: Option<Vote>) -> VoteRequest {
-    VoteRequest::new(
-        &raft::VoteRequest { vote: vote(8, 1), last_log_id, leadership_transfer_from },
-        Schema::NEWEST,
-    )
+    VoteRequest::new(&raft::VoteRequest { vote: vote(8, 1), last_log_id, leadership_transfer_from })
 }
 
 fn vitals() -> Box<Vitals> {

@@ -1,6 +1,6 @@
 //! The Raft messages whose released bytes differ from those of openraft's types.
 
-use kenger_state::{Schema, since};
+use kenger_state::since;
 use openraft::raft::{self, AppendError, AppendResult};
 use serde::{Deserialize, Serialize};
 
@@ -19,14 +19,13 @@ pub(crate) struct VoteRequest {
 }
 
 impl VoteRequest {
-    /// Converts a request for the members of a cluster at `schema`.
-    pub(crate) fn new(request: &raft::VoteRequest<TypeConfig>, schema: Schema) -> Self {
+    pub(crate) fn new(request: &raft::VoteRequest<TypeConfig>) -> Self {
         let raft::VoteRequest { vote, last_log_id, leadership_transfer_from } = *request;
         Self {
             vote,
             last_log_id,
             is_transfer: leadership_transfer_from.is_some(),
-            transfer_from: leadership_transfer_from.filter(|_| schema >= Schema::V6),
+            transfer_from: leadership_transfer_from,
         }
     }
 
@@ -87,16 +86,16 @@ impl From<AppendResult<TypeConfig>> for AppendResponse {
 mod tests {
     use super::*;
     use crate::codec::golden::vote;
-    use crate::codec::{HEADER_BYTES, Kind, decode, encode, schema_of};
+    use crate::codec::{HEADER_BYTES, Kind, decode, encode};
     use crate::storage::Position;
 
-    fn request(transfer_from: Option<Vote>, schema: Schema) -> Vec<u8> {
+    fn request(transfer_from: Option<Vote>) -> Vec<u8> {
         let request = raft::VoteRequest {
             vote: vote(9, 3),
             last_log_id: None,
             leadership_transfer_from: transfer_from,
         };
-        encode(Kind::PeerRequest, &VoteRequest::new(&request, schema)).unwrap()
+        encode(Kind::PeerRequest, &VoteRequest::new(&request)).unwrap()
     }
 
     fn overrides_lease(request: &[u8], own: Vote) -> bool {
@@ -106,17 +105,18 @@ mod tests {
 
     #[test]
     fn a_transfer_overrides_only_the_lease_of_the_leader_that_asked_for_it() {
-        let transfer = request(Some(vote(7, 1)), Schema::V6);
+        let transfer = request(Some(vote(7, 1)));
         assert!(overrides_lease(&transfer, vote(7, 1)));
         assert!(!overrides_lease(&transfer, vote(8, 2)));
         assert!(!overrides_lease(&transfer, vote(8, 1)));
-        assert!(!overrides_lease(&request(None, Schema::V6), vote(7, 1)));
+        assert!(!overrides_lease(&request(None), vote(7, 1)));
     }
 
     #[test]
-    fn during_an_upgrade_a_transfer_is_the_flag_that_earlier_releases_read() {
-        let transfer = request(Some(vote(7, 1)), Schema::V5);
-        assert_eq!(schema_of(&transfer).unwrap(), Schema::V1);
+    fn a_transfer_that_does_not_name_its_leader_overrides_any_lease() {
+        let transfer =
+            VoteRequest { vote: vote(9, 3), last_log_id: None, is_transfer: true, transfer_from: None };
+        let transfer = encode(Kind::PeerRequest, &transfer).unwrap();
         assert_eq!(transfer[HEADER_BYTES..], [9, 3, 1, 0, 1]);
         assert!(overrides_lease(&transfer, vote(7, 1)));
     }

@@ -19,7 +19,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::election::ElectionGate;
 use super::heartbeat::outdating_round_trips;
-use super::machine::StateHandle;
 use super::snapshot_sender::{SnapshotSender, Transfers};
 use crate::config::Timing;
 use crate::env::Env;
@@ -52,19 +51,12 @@ pub(crate) struct PeerNetwork {
     timing: Timing,
     peers: Peers,
     elections: Arc<ElectionGate>,
-    state: StateHandle,
     transfers: Transfers,
 }
 
 impl PeerNetwork {
-    pub(crate) fn new(
-        env: Env,
-        timing: Timing,
-        peers: Peers,
-        elections: Arc<ElectionGate>,
-        state: StateHandle,
-    ) -> Self {
-        Self { env, timing, peers, elections, state, transfers: Transfers::default() }
+    pub(crate) fn new(env: Env, timing: Timing, peers: Peers, elections: Arc<ElectionGate>) -> Self {
+        Self { env, timing, peers, elections, transfers: Transfers::default() }
     }
 
     fn peer(&self, target: u64, node: &MemberNode, appends_over: Purpose) -> RaftPeer {
@@ -73,7 +65,6 @@ impl PeerNetwork {
             timing: self.timing,
             peers: self.peers.clone(),
             elections: Arc::clone(&self.elections),
-            state: self.state.clone(),
             transfers: self.transfers.clone(),
             address: PeerAddress::of(target, node),
             appends_over,
@@ -101,7 +92,6 @@ pub(crate) struct RaftPeer {
     timing: Timing,
     peers: Peers,
     elections: Arc<ElectionGate>,
-    state: StateHandle,
     transfers: Transfers,
     address: PeerAddress,
     /// The connection for appends. Heartbeats are appends without entries, and have their own.
@@ -217,7 +207,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         vote: raft::VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let request = Request::Vote(VoteRequest::new(&vote, self.state.load().schema()));
+        let request = Request::Vote(VoteRequest::new(&vote));
         within_rpc_timeout(async {
             for _ in 0..VOTE_RETRIES_MAX {
                 match self.ask_for_vote(&request).await {
@@ -236,7 +226,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         self.elections.check_candidacy().map_err(|reason| CallError::NotSent(reason.to_owned()))?;
-        let request = Request::PreVote(VoteRequest::new(&vote, self.state.load().schema()));
+        let request = Request::PreVote(VoteRequest::new(&vote));
         Ok(self.ask_for_vote(&request).await?)
     }
 

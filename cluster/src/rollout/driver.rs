@@ -7,7 +7,7 @@ use std::time::Duration;
 use kenger_judge::{Assessment, Decision, Finding, Observation, OnlineNode, Watch, decide};
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_state::{
-    Command, NamespaceKey, NamespaceRecord, RolloutAction, RolloutReason, Schema, SeenRollout, State,
+    Command, NamespaceKey, NamespaceRecord, RolloutAction, RolloutReason, SeenRollout, State,
 };
 use kenger_types::api::RolloutDetails;
 use kenger_types::policy::Policy;
@@ -136,7 +136,6 @@ impl RolloutDriver {
 
     async fn divert(&self, term: LeadTerm, namespace: &NamespaceRecord, paths: BTreeSet<String>) {
         if paths != namespace.rollout_options.diverted
-            && self.state.load().schema() >= Schema::V6
             && let Some(rollout) = namespace.active_rollout()
             && let command = (Command::DivertPaths { ns_id: namespace.id, rollout: rollout.id, paths })
             && let Err(error) = self.proposer.propose_here(command, Some(term)).await
@@ -163,8 +162,7 @@ impl RolloutDriver {
             Some(Decision::Unblock) => (RolloutAction::Run, None),
             Some(Decision::RollBack(reason)) => (RolloutAction::RollBack, Some(reason)),
         };
-        let schema = self.state.load().schema();
-        let reason = reason.map(|reason| RolloutReason::new(reason, schema)).unwrap_or_default();
+        let reason = reason.map(RolloutReason::from).unwrap_or_default();
 
         let command = Command::SteerRollout {
             key: NamespaceKey::Id(namespace.id),

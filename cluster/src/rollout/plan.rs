@@ -22,13 +22,12 @@ pub struct RolloutPlan<'a> {
 
 impl<'a> RolloutPlan<'a> {
     /// # Errors
-    /// The policies disagree, a version is mistyped, or the options are too many or too new for a member.
+    /// The policies disagree, a version is mistyped, or the options are too many.
     pub fn new(state: &'a State, mut request: RolloutRequest) -> Result<Self, Invalid> {
         request.apply_defaults(|ns| {
             state.resource::<Policy>(ns.as_str()).map(|it| it.value.rollout_defaults()).unwrap_or_default()
         })?;
         request.options().validate()?;
-        check_members(state, &request.options())?;
 
         let services = request.services();
         for Replacement { ns, from, to } in &services {
@@ -37,9 +36,9 @@ impl<'a> RolloutPlan<'a> {
         Ok(Self { state, request, services, is_rollback: false })
     }
 
-    /// Records that an operator returns to an earlier version, if all members can store that.
+    /// Records that an operator returns to an earlier version.
     pub fn mark_as_rollback(&mut self) {
-        self.is_rollback = self.state.schema() >= Schema::V8;
+        self.is_rollback = true;
     }
 
     /// Returns whether [`RolloutPlan::into_command`] looks at the gateways.
@@ -117,22 +116,6 @@ pub(super) fn is_traffic_known(gateways: &[WithDiagnostics<Gateway>], ns: &Names
     let mut unmeasured =
         gateways.iter().filter(|it| it.status == GatewayStatus::Reporting && it.version.is_none());
     !unmeasured.any(|gateway| gateway.namespaces.contains_key(ns))
-}
-
-/// Fails if a member could not store the options.
-fn check_members(state: &State, options: &RolloutOptions) -> Result<(), Invalid> {
-    if options.has_vetoes() && state.schema() < Schema::V5 {
-        let message = "a member still runs a release before 0.5; upgrade all members, or start without texts and queries";
-        return Err(Invalid(message.to_owned()));
-    }
-    if *options == RolloutOptions::default() || state.schema() >= Schema::V4 {
-        return Ok(());
-    }
-
-    let flags = options.flags().join(" ");
-    Err(Invalid(format!(
-        "a member still runs a release before 0.4; upgrade all members, or start without `{flags}`"
-    )))
 }
 
 /// Fails if no gateway can provide the evidence about a namespace.

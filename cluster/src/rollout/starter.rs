@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use kenger_judge::DEAD_SECONDS;
 use kenger_state::{
-    Command, NamespaceKey, NamespaceRecord, Proposal, Rejection, ResourceWrite, RolloutAction, RolloutReason,
-    SeenRollout, State,
+    Command, NamespaceKey, NamespaceRecord, Proposal, Rejection, ResourceWrite, RolloutAction, SeenRollout,
+    State,
 };
 use kenger_types::api::RolloutRequest;
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
@@ -246,7 +246,7 @@ impl Turn<'_> {
             key: NamespaceKey::Id(self.namespace.id),
             seen: Some(SeenRollout { id: rollout.id, step: rollout.step, state: rollout.state }),
             action: RolloutAction::Abort,
-            reason: RolloutReason::new(reason, self.state.schema()),
+            reason: reason.into(),
             evidence: Vec::new(),
         })
         .await

@@ -160,7 +160,7 @@ impl Vault<'_> {
         }
 
         let authority = AuthorityRecord::read(self.state)
-            .ok_or_else(|| Invalid("certificates require release 0.4 on all members".to_owned()))?;
+            .ok_or_else(|| Invalid("the cluster has not created its CA yet; try again".to_owned()))?;
         let (_, secret) = self.keyring.unseal(&authority.value).ok_or_else(|| Invalid(LOCKED.to_owned()))?;
         Ok(secret)
     }

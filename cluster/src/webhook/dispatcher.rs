@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::health::{self, Health};
 use super::notice::Notice;
 use crate::Member;
-use crate::state::{Actor, Command, Schema, State, Typed};
+use crate::state::{Actor, Command, State, Typed};
 
 /// Interval between looks at the outbox, and the minimum pause between requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -156,7 +156,7 @@ impl Dispatcher {
     async fn step(&mut self, configured: Option<&Webhook>) -> Option<Duration> {
         let Self { sender, stored, rollouts, problems, .. } = self;
         let state = sender.member.state();
-        if state.schema() < Schema::V4 || !sender.member.is_ready() {
+        if !sender.member.is_ready() {
             return None;
         }
 

@@ -210,7 +210,7 @@ pub struct RolloutReason {
 }
 
 impl RolloutReason {
-    /// Keeps the code only if the members of a cluster with this schema can read it.
+    /// Keeps the code only if a state with this schema stores it.
     pub fn new(reason: Reason, schema: Schema) -> Self {
         Self { text: reason.to_string(), coded: (schema >= Schema::V5).then(|| Arc::new(reason)) }
     }
@@ -218,6 +218,13 @@ impl RolloutReason {
     /// Returns the reason in English; empty if there is none.
     pub fn text(&self) -> &str {
         &self.text
+    }
+}
+
+/// For new commands, which are never proposed below the floor.
+impl From<Reason> for RolloutReason {
+    fn from(reason: Reason) -> Self {
+        Self::new(reason, Schema::FLOOR)
     }
 }
 

@@ -3,14 +3,13 @@
 use std::ops::Range;
 
 use kenger_api::adapter::{Freshness, Result, View};
-use kenger_cluster::state::Schema;
 use kenger_types::api::NodeAddress;
 use kenger_types::{ApiError, ErrorCode};
 
 use super::Call;
 use super::definition::{self, CheckDefinition, ServiceDefinition};
 use super::index::{Found, Key, Reach};
-use crate::node_data::{NodeData, Probe, Status};
+use crate::node_data::{NodeData, Status};
 use crate::registration::Registration;
 use crate::{http, names};
 
@@ -37,7 +36,7 @@ pub(super) async fn register(call: &Call<'_>) -> Result<()> {
         let keeps_standalone = !call.params.flag("replace-existing-checks")?;
         definition::carry_over(&mut registration, &before.node, keeps_standalone);
     }
-    submit(call, registration).await?;
+    registration.submit(&call.principal).await?;
 
     match before.map(|before| before.node.address()).filter(|before| *before != address) {
         Some(moved_from) => call.principal.deregister(moved_from, None).await,
@@ -58,19 +57,6 @@ fn placeholder(view: &View, address: &NodeAddress, id: &str, before: Option<&Fou
         .filter_map(|port| Some(NodeAddress { port: i64::from(port).try_into().ok()?, ..address.clone() }))
         .find(is_free)
         .ok_or_else(|| ApiError::invalid("Port", format!("is required beyond {count} instances on one host")))
-}
-
-/// An older leader would run a gRPC or TLS check as a plain one, or take a placeholder for a port, and store that.
-async fn submit(call: &Call<'_>, registration: Registration) -> Result<()> {
-    let is_new = |probe: &Probe| probe.grpc.is_some() || probe.tls.is_some();
-    let needs_v5 = registration.data.checks.iter().any(|check| check.probe.as_ref().is_some_and(is_new));
-    if needs_v5 && !call.registry.supports(Schema::V5).await {
-        return Err(http::unsupported("gRPC and TLS checks until all members run release 0.5"));
-    }
-    if registration.data.lacks_port() && !call.registry.supports(Schema::V6).await {
-        return Err(http::unsupported("services without a port until all members run release 0.6"));
-    }
-    registration.submit(&call.principal).await
 }
 
 /// Also succeeds for an unknown id, so that it can be retried.
@@ -107,7 +93,7 @@ pub(super) async fn add_check(call: &Call<'_>) -> Result<()> {
     let default_id = check.name.clone();
     check.add_to(&mut registration, &default_id)?;
     definition::carry_over(&mut registration, &node, true);
-    submit(call, registration).await
+    registration.submit(&call.principal).await
 }
 
 pub(super) async fn remove_check(call: &Call<'_>, id: &str) -> Result<()> {

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use kenger_cluster::Member;
-use kenger_cluster::state::{Actor, Command, ResourceWrite, Schema, State, Typed};
+use kenger_cluster::state::{Actor, Command, ResourceWrite, State, Typed};
 use kenger_types::Timestamp;
 use tokio::time::{Instant, sleep};
 
@@ -23,7 +23,7 @@ pub(crate) async fn record_expiries(member: Member) {
     let mut since = (None, Instant::now());
     loop {
         sleep(CHECK_INTERVAL).await;
-        let knows_time = member.state().schema() >= Schema::V5 && member.learn_cluster_time().await;
+        let knows_time = member.learn_cluster_time().await;
         let now = (u128::from(member.earliest_cluster_time().unix_ms()), Instant::now());
         let leadership = member.leadership();
         let state = member.state();

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kenger_cluster::state::{Actor, Command, ResourceWrite, Schema};
+use kenger_cluster::state::{Actor, Command, ResourceWrite};
 use kenger_cluster::{Member, ProposeError};
 use kenger_types::Timestamp;
 use tokio::sync::watch;
@@ -97,7 +97,7 @@ impl SessionStore {
     }
 
     pub(super) fn can_replicate(&self) -> bool {
-        self.member.state().schema() >= Schema::V4 && self.member.leadership().leader.is_some()
+        self.member.leadership().leader.is_some()
     }
 
     async fn wait_for_write(&self, id: &str) {

@@ -2,7 +2,6 @@
 //! sealed with the peer secret. Unlike a session it is not stored, so any number of clients can log in, also without a leader.
 
 use kenger_cluster::Member;
-use kenger_cluster::state::Schema;
 
 use crate::token::TokenHash;
 
@@ -11,11 +10,8 @@ const SEALED_NAME: &str = "login ticket";
 /// Five hours, as in Nacos.
 const LIFETIME_MS: u64 = 18_000_000;
 
-/// Returns `None` while members of release 0.4, which would reject it, may be running.
+/// Returns `None` if this member cannot seal it.
 pub(crate) async fn issue(member: &Member, token: TokenHash) -> Option<String> {
-    if member.state().schema() < Schema::V5 {
-        return None;
-    }
     member.learn_cluster_time().await;
     let expires_at_ms = member.cluster_time().unix_ms() + LIFETIME_MS;
     let sealed = member.seal_text(SEALED_NAME, &format!("{token:x} {expires_at_ms}"))?;

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use kenger_cluster::read_pool::ReadPool;
-use kenger_cluster::state::{Actor, AddressClaim, Command, Declared, NodeRecord, NodeSpec, Schema};
+use kenger_cluster::state::{Actor, AddressClaim, Command, Declared, NodeRecord, NodeSpec};
 use kenger_cluster::{FeedFilter, Subscription};
 use kenger_types::api::NodeAddress;
 use kenger_types::cluster::MemberAddress;
@@ -73,11 +73,6 @@ impl Registry {
 
     pub fn stopping(&self) -> &CancellationToken {
         &self.0.stopping
-    }
-
-    /// Returns true if all members can read the data of this schema.
-    pub async fn supports(&self, schema: Schema) -> bool {
-        self.0.member().supports(schema).await
     }
 
     pub fn random_u128(&self) -> u128 {

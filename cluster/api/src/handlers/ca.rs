@@ -15,8 +15,7 @@ const PEM: &str = "application/x-pem-file";
 pub(crate) async fn download(api: &Api, _: &Authorized<role::Anyone>, _: Ignored) -> Result<Certificates> {
     let pem: String = api.member().api_authorities().borrow().iter().rev().map(|ca| ca.pem()).collect();
     if pem.is_empty() {
-        let message = "this member has no CA: it is starting, another member still runs release 0.3, or it cannot \
-                       unseal the CA (see its log)";
+        let message = "this member has no CA: it is starting, or it cannot unseal the CA (see its log)";
         return Err(HttpError::new(ErrorCode::NotReady, message));
     }
     Ok(Certificates(pem))

@@ -1,8 +1,6 @@
 //! `inventory/crash`: rolls a canary back for the crash of a worker, which no gateway can see, and counts all crashes.
 
-use kenger_cluster::state::{
-    Command, NamespaceKey, ResourceWrite, RolloutAction, RolloutReason, SeenRollout, State,
-};
+use kenger_cluster::state::{Command, NamespaceKey, ResourceWrite, RolloutAction, SeenRollout, State};
 use kenger_cluster::{Crash, RecentCrashes};
 use kenger_types::inventory::{CrashReport, ROLLBACK, worker_name};
 use kenger_types::{Revision, reason};
@@ -31,7 +29,7 @@ pub(crate) async fn report(
             key: NamespaceKey::Name(ns.clone()),
             seen: Some(SeenRollout { id: rollout.id, step: rollout.step, state: rollout.state }),
             action: RolloutAction::RollBack,
-            reason: RolloutReason::new(reason::worker_crashed(worker), state.schema()),
+            reason: reason::worker_crashed(worker).into(),
             evidence: Vec::new(),
         };
         propose(api, caller, rollback).await?;

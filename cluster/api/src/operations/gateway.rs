@@ -236,10 +236,8 @@ pub(crate) async fn wait(
         return Err(HttpError::invalid("revision", message));
     }
 
-    // A leader of release 0.4 does not know the tokens of gateways, so it must wait for all of them.
-    let is_for_routes = routes && api.member().state().schema() >= Schema::V5;
-    let namespace = namespace.filter(|_| is_for_routes || !routes);
-    let condition = || Condition { revision, namespace: namespace.clone(), draining: None, is_for_routes };
+    let condition =
+        || Condition { revision, namespace: namespace.clone(), draining: None, is_for_routes: routes };
     let (gateways, waiting_for) = until_met(api, condition, wait).await;
     Ok(Propagation { revision, complete: waiting_for.is_empty(), gateways, waiting_for })
 }

@@ -3,8 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kenger_cluster::state::Schema;
-use kenger_types::ErrorCode;
 use kenger_types::api::{HeardQuery, NodeHeard};
 
 use super::{At, Authorized, Consistency, Result, read, role};
@@ -21,11 +19,6 @@ pub(crate) async fn list(
 ) -> Result<At<Vec<NodeHeard>>> {
     if query.ids.len() > HeardQuery::NODES_MAX {
         return Err(HttpError::invalid("ids", format!("must have at most {} nodes", HeardQuery::NODES_MAX)));
-    }
-    // The same error as from the members that are not upgraded yet.
-    if !api.member().supports(Schema::V7).await {
-        let message = "this endpoint exists once all members run release 0.7 or later";
-        return Err(HttpError::new(ErrorCode::PathNotFound, message));
     }
 
     // A leader that was cut off must fail here: the heartbeats may go to its successor.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kenger_cluster::state::{Command, Rejection, ResourceWrite, Schema, State, Typed};
+use kenger_cluster::state::{Command, Rejection, ResourceWrite, State, Typed};
 use kenger_cluster::{AppSettings, ProposeError, RecentCrashes};
 use kenger_types::inventory::{
     CommandRecord, DeployCommands, DeploymentRecord, SettingsDifference, TokenClaim,
@@ -74,11 +74,6 @@ pub(crate) async fn record_deployment(
 
     let mut difference = SettingsDifference::default();
     let recorded = update(api, caller, |state| {
-        // An earlier member would not reseal the settings when the peer secret is rotated.
-        if state.schema() < Schema::V6 {
-            return Err(ProposeError::Unsupported.into());
-        }
-
         let mut commands = commands_in_use(state, &ns);
         let mut stored = api.member().app_settings(state, &ns);
         stored.retain(|version, _| commands.versions.contains_key(version));
@@ -199,9 +194,6 @@ pub(super) async fn update(
         let writes: Result<Vec<_>, _> = plan(&state)?.into_iter().collect();
         if writes.as_ref().is_ok_and(Vec::is_empty) {
             return Ok(());
-        }
-        if state.schema() < Schema::V5 {
-            return Err(HttpError::new(ErrorCode::Conflict, "this requires release 0.5 on all members"));
         }
 
         let writes = writes.map_err(|Invalid(why)| HttpError::new(ErrorCode::Conflict, why))?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use kenger_cluster::state::{
     AddressClaim, Command, Declared, NamespaceKey, NodePatch, NodeRecord, NodeSpec, Output, Rejection,
-    Schema, State as Registry,
+    State as Registry,
 };
 use kenger_cluster::{Committed, Condition, Draining, FeedFilter, Member};
 use kenger_types::api::{
@@ -222,17 +222,12 @@ async fn put(
     let create_namespace = config.auto_create_namespace;
     let NodeRegister { ns, host, port, weight, health_path, metadata, ttl_seconds, zone, if_revision } =
         request;
-    // Members of release 0.1 could not read a command with a zone.
-    let zone = match zone {
-        Some(zone) if api.member().supports(Schema::V2).await => Some(zone),
-        _ => None,
-    };
     // A request that expects an existing node brings no first version, and must leave no trace if it fails.
     let may_be_first = if_revision.is_none_or(|revision| revision == Revision(0));
     let first = metadata.version().unwrap_or_default().parse().ok().filter(|_| may_be_first);
     api.member().hold_new_versions(&ns, first).await?;
 
-    let claim = address_claim(api, caller, &host).await?;
+    let claim = address_claim(caller, &host);
     let key = NodeAddress { ns, host, port };
     let if_revision = end_canary_weight(api, caller, &key, &metadata, weight, if_revision).await?;
     let node = NodeSpec { weight, health_path, metadata, ttl_seconds, zone, is_static, declared, claim };
@@ -250,20 +245,11 @@ async fn put(
     changed(api, &committed)
 }
 
-async fn address_claim(api: &Api, caller: &Caller, host: &Host) -> Result<AddressClaim> {
+fn address_claim(caller: &Caller, host: &Host) -> AddressClaim {
     if !caller.is_scoped() {
-        return Ok(AddressClaim::Trusted);
+        return AddressClaim::Trusted;
     }
-    // The cluster may have a newer schema than this member has applied.
-    if !api.member().supports(Schema::V5).await {
-        api.prepare_read(false).await?;
-    }
-
-    // Members of release 0.4 could not read another claim.
-    if api.member().state().schema() < Schema::V5 {
-        return Ok(AddressClaim::Trusted);
-    }
-    Ok(limited_claim(caller.address().map(|address| address.ip()), host))
+    limited_claim(caller.address().map(|address| address.ip()), host)
 }
 
 /// Every machine has the loopback addresses, so they prove nothing.

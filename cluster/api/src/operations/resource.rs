@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use kenger_cluster::Committed;
-use kenger_cluster::state::{Command, Output, Proposal, ResourceRecord, ResourceWrite, Schema};
+use kenger_cluster::state::{Command, Output, Proposal, ResourceRecord, ResourceWrite};
 use kenger_types::api::{ResourceBatch, ResourceBatchResult, ResourceDelete, ResourcePut};
 use kenger_types::limits::{RESOURCE_BATCH_MAX_BYTES, RESOURCE_BATCH_MAX_WRITES};
 use kenger_types::policy::Policy;
 use kenger_types::resource::{
     Kind, KindName, PUBLIC_KINDS, PublicKind, Resource, ResourceKey, ResourceName, Scope, Spec,
 };
-use kenger_types::route::{HashScheme, Route, UserName};
+use kenger_types::route::Route;
 use kenger_types::{ErrorCode, Invalid, Revision};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -66,7 +66,6 @@ pub(crate) async fn batch(
     request: ResourceBatch,
 ) -> Result<At<ResourceBatchResult>> {
     let writes = checked_writes(caller, &request)?;
-    check_members(api, &writes).await?;
 
     let has_routes = writes.iter().any(|write| write.key.kind.as_str() == Route::NAME);
     let command = Command::WriteResources { writes, create_namespaces: request.create_namespaces };
@@ -101,66 +100,6 @@ pub(crate) fn checked_writes(caller: &Caller, batch: &ResourceBatch) -> Result<V
     }
     check_size(writes.iter().map(size).sum(), RESOURCE_BATCH_MAX_BYTES, "bytes")?;
     Ok(writes)
-}
-
-/// A member of an earlier release would take a resource with later fields for a missing one.
-async fn check_members(api: &Api, writes: &[ResourceWrite]) -> Result<()> {
-    let Some((schema, fields)) = writes.iter().filter_map(later_fields).max() else { return Ok(()) };
-
-    api.prepare_read(false).await?;
-    if api.member().supports(schema).await {
-        return Ok(());
-    }
-    let release = match schema {
-        Schema::V5 => "0.5",
-        Schema::V6 => "0.6",
-        _ => "0.7",
-    };
-    let message =
-        format!("a member still runs a release before {release}; upgrade all members, or omit {fields}");
-    Err(HttpError::new(ErrorCode::Conflict, message))
-}
-
-/// Returns the schema that the newest fields of a resource need, and their description.
-fn later_fields(write: &ResourceWrite) -> Option<(Schema, &'static str)> {
-    let spec = write.spec.as_ref()?;
-    match write.key.kind.as_str() {
-        Policy::NAME => {
-            let policy = spec.decode::<Policy>().ok()?;
-            if policy.rollout.replay.is_some() {
-                return Some((Schema::V7, "the policy's `replay`"));
-            }
-            if policy.rollout.no_replay.is_some() {
-                return Some((Schema::V6, "the policy's `no_replay`"));
-            }
-            (policy.rollout.has_veto_fields() || policy.timeouts.hold.is_some())
-                .then_some((Schema::V5, "the policy's texts, queries and --hold-timeout"))
-        }
-        Route::NAME => {
-            let route = spec.decode::<Route>().ok()?;
-            if route.keep_proxy_headers.is_some() {
-                return Some((Schema::V7, "the route's `keep_proxy_headers`"));
-            }
-            if !route.passwords.iter().flatten().all(|(user, _)| is_user_of_0_6(user)) {
-                return Some((Schema::V7, "user names beyond 64 bytes of letters, digits and . _ - + @"));
-            }
-            if route.maintenance_allow_from.is_some() {
-                return Some((Schema::V6, "the route's networks for maintenance"));
-            }
-            if route.passwords.iter().flatten().any(|(_, hash)| hash.scheme() != HashScheme::Pbkdf2) {
-                return Some((Schema::V6, "the route's hashes of htpasswd"));
-            }
-            (route.is_restricted() || route.error_page.is_some())
-                .then_some((Schema::V5, "the route's passwords, networks, maintenance and error page"))
-        }
-        _ => None,
-    }
-}
-
-/// Returns whether release 0.6 can parse the name.
-fn is_user_of_0_6(user: &UserName) -> bool {
-    let name = user.as_str();
-    name.len() <= 64 && name.chars().all(|c| c.is_alphanumeric() || "._-+@".contains(c))
 }
 
 fn is_auto_rollout_policy(record: &ResourceRecord) -> bool {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kenger_cluster::TrustError;
-use kenger_cluster::state::{Command, ResourceWrite, Schema};
+use kenger_cluster::state::{Command, ResourceWrite};
 use kenger_types::ErrorCode;
 use kenger_types::api::tls::{CLIENT_MEMORY_SECONDS, MemberTls, RecentClient, TlsChange, TlsStatus};
 use kenger_types::error::term;
@@ -30,19 +30,13 @@ pub(crate) async fn status(api: &Api, _: &Admin, (): ()) -> Result<At<TlsStatus>
     status.pins = member.api_authorities().borrow().iter().rev().map(|authority| authority.pin()).collect();
     (status.members, status.warnings) = tokio::join!(reports(api), member.trust_warnings());
 
-    if state.value.schema() < Schema::V4 {
-        let warning = "a member still runs an earlier release: there is no CA yet, and only this member's clients are listed";
-        status.warnings.push(warning.to_owned());
-    } else {
-        status.warnings.extend(status.members.iter().filter_map(|report| warning(api, report)));
-    }
+    status.warnings.extend(status.members.iter().filter_map(|report| warning(api, report)));
     Ok(At::new(state.revision, status))
 }
 
 pub(crate) async fn require(api: &Api, caller: &Admin, request: TlsChange) -> Result<At<TlsMode>> {
     let state = current_state(api, caller).await?;
-    // Under an earlier schema, the proposal fails with the better message.
-    if !request.force && !TlsMode::of(&state).required && api.member().supports(Schema::V4).await {
+    if !request.force && !TlsMode::of(&state).required {
         check_lockout(api, "plaintext", |member| &member.plaintext_clients).await?;
     }
     set_mode(api, caller, TlsMode { required: true }).await

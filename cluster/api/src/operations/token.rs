@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use kenger_cluster::ProposeError;
-use kenger_cluster::state::{Command, ResourceWrite, Schema, State, Typed};
+use kenger_cluster::state::{Command, ResourceWrite, State, Typed};
 use kenger_types::config::API_TOKENS;
 use kenger_types::token::{
     CreatedToken, INVITATION_MAX_SECONDS, Rights, TokenCreate, TokenInfo, TokenName, TokenRevoke, TokenSource,
@@ -172,11 +171,9 @@ fn check_request(api: &Api, request: &TokenCreate) -> Result<()> {
 }
 
 async fn pin(api: &Api) -> Result<Pin> {
-    // Without a leader, an old schema does not mean that a member runs an old release.
+    // Catches up with the CA. A new cluster may still be creating it.
     api.prepare_read(false).await?;
-    if !api.member().supports(Schema::V4).await {
-        return Err(ProposeError::Unsupported.into());
-    }
+    api.member().wait_for_first_revision().await;
 
     api.member().pin().ok_or_else(|| {
         HttpError::new(

@@ -1,8 +1,7 @@
 //! The cluster's webhook. Its URL is a secret, so it travels as private keys do.
 
-use kenger_cluster::ProposeError;
 use kenger_cluster::outbound::webhook::{Message, Webhook};
-use kenger_cluster::state::{Command, Schema, State};
+use kenger_cluster::state::{Command, State};
 use kenger_types::webhook::{WebhookSettings, WebhookStatus};
 use kenger_types::{ErrorCode, Invalid};
 use schemars::JsonSchema;
@@ -48,9 +47,6 @@ pub(crate) async fn set(api: &Api, caller: &Admin, settings: WebhookSettings) ->
 
     member.wait_for_first_revision().await;
     let state = current_state(api, caller).await?;
-    if state.schema() < Schema::V5 {
-        return Err(ProposeError::Unsupported.into());
-    }
     // A change would announce all current problems again.
     let is_unchanged = member.webhook_settings(&state).is_ok_and(|it| it.as_ref() == Some(&settings));
     if let Some(stored) = stored(&state).filter(|stored| is_unchanged && stored.format == status.format) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use kenger_cluster::problems::ProblemRecord;
-use kenger_cluster::state::{Actor, Command, ResourceWrite, Schema, State};
+use kenger_cluster::state::{Actor, Command, ResourceWrite, State};
 use kenger_cluster::{Member, ProposeError};
 use kenger_types::log::THROTTLED;
 use kenger_types::problem::Problem;
@@ -40,7 +40,7 @@ pub fn watch_problems(api: Api) -> BoxFuture<'static, ()> {
 
             let sources = Sources::ask(member, member.diagnose()).await;
             let problems = sources.problems(member);
-            if !leads || state.schema() < Schema::V5 {
+            if !leads {
                 tracker = Tracker::default();
             } else if let Some(gateways) = &sources.gateways {
                 let mut writes = groups::writes(&state, gateways);

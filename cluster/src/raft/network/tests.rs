@@ -87,7 +87,6 @@ async fn connect(follower: &Follower) -> (RaftPeer, impl Sized + use<>) {
         timing: Timing::default(),
         peers: side.peers.clone(),
         elections,
-        state: StateHandle::default(),
         transfers: Transfers::default(),
         address,
         appends_over: Purpose::Log,

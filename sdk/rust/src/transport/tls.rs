@@ -93,8 +93,7 @@ impl Verification {
             ),
             // What rustls sends if it has no certificate.
             Some(rustls::Error::AlertReceived(AlertDescription::AccessDenied)) => SendError::NotConnected(
-                "the member has no certificate yet: it is starting, another member still runs release 0.3, or it \
-                 cannot unseal the CA (see its log)"
+                "the member has no certificate yet: it is starting, or it cannot unseal the CA (see its log)"
                     .to_owned(),
             ),
             _ => SendError::NotConnected(format!("the TLS handshake failed: {}", describe(error))),

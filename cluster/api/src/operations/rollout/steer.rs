@@ -141,7 +141,7 @@ impl Decision {
         let stats = api.member().rollouts().await.unwrap_or_default();
         let state = api.member().state();
         let evidence = stats.iter().filter_map(|(name, now)| Some((state.namespace(name)?.id, now.evidence)));
-        let reason = reason.map(|reason| RolloutReason::new(reason, state.schema())).unwrap_or_default();
+        let reason = reason.map(RolloutReason::from).unwrap_or_default();
         Ok(Self { ns: ns.clone(), action, reason, evidence: evidence.collect() })
     }
 
