@@ -1,5 +1,5 @@
-//! Expresses a split by the weights of nodes, for clients that know only weights: gateways of releases before 0.3, programs
-//! that poll `sync`, and the clients of adapters.
+//! Expresses a split by the weights of nodes, for clients that know only weights: programs that poll `sync`, and
+//! the clients of adapters.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

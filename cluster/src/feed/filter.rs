@@ -18,7 +18,6 @@ pub struct FeedFilter {
     is_config: bool,
     /// `None` selects the whole configuration.
     key_prefixes: Option<BTreeSet<KeyPrefix>>,
-    needs_folded_splits: bool,
 }
 
 /// The routes whose password hashes and request headers a reader gets.
@@ -77,12 +76,6 @@ impl FeedFilter {
         Self { key_prefixes: Some(prefixes.into_iter().collect()), ..Self::config() }
     }
 
-    /// Selects the same for a subscriber that does not know splits. Its snapshots must express them by the weights of nodes.
-    #[must_use]
-    pub fn with_folded_splits(self) -> Self {
-        Self { needs_folded_splits: true, ..self }
-    }
-
     /// Also selects the public resources of these kinds: those of the selected namespaces and of the cluster.
     #[must_use]
     pub fn with_kinds(self, kinds: impl IntoIterator<Item = KindName>) -> Self {
@@ -94,10 +87,6 @@ impl FeedFilter {
     pub fn with_secrets(self, secrets: RouteSecrets) -> Self {
         // Subscribers share their snapshots only if their filters are equal.
         if self.kinds.is_empty() { self } else { Self { secrets, ..self } }
-    }
-
-    pub fn needs_folded_splits(&self) -> bool {
-        self.needs_folded_splits
     }
 
     pub fn is_config(&self) -> bool {

@@ -1,6 +1,6 @@
 //! Checks that a requested rollout can reach a verdict, and plans its steps. Operators and the leader start rollouts the same way.
 
-use kenger_state::{Command, Schema, State};
+use kenger_state::{Command, State};
 use kenger_types::api::RolloutRequest;
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
 use kenger_types::policy::Policy;
@@ -125,10 +125,8 @@ fn check_gateways(
     options: &RolloutOptions,
 ) -> Result<(), Reason> {
     let serving = || gateways.iter().filter(|gateway| gateway.namespaces.contains_key(ns));
-    let reporting = || serving().filter(|gateway| gateway.status == GatewayStatus::Reporting);
-    if reporting().any(|gateway| options.checks.is_empty() || !gateway.predates_0_4()) {
-        let ignores_texts = !options.texts.is_empty() && reporting().all(|gateway| gateway.predates_0_5());
-        return if ignores_texts { Err(reason::no_gateway_for_texts(ns)) } else { Ok(()) };
+    if serving().any(|gateway| gateway.status == GatewayStatus::Reporting) {
+        return Ok(());
     }
 
     Err(match serving().find_map(|it| Some((&it.name, it.diagnostics.foreign_cluster?))) {

@@ -233,7 +233,7 @@ pub enum GatewayStatus {
     /// Its reports have stopped, it is [cut off](Diagnostics::cut_off), or it follows
     /// [another cluster](Diagnostics::foreign_cluster). It may still route by its last revision.
     Silent,
-    /// It cannot report: its token has the role `read`, it is older than Kenger 0.2, or it polls `sync`. Its revision is
+    /// It cannot report: its token has the role `read`, or it polls `sync`. Its revision is
     /// the last revision that was sent to it.
     Unable,
 }
@@ -265,21 +265,6 @@ pub struct Gateway {
     /// See [`GatewayReport::nodes`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<NodeUse>,
-}
-
-impl Gateway {
-    /// Returns whether it has reported a release before 0.4, which knows neither synthetic checks nor policies. Release 0.1
-    /// does not report, and the release is unknown until a gateway has reported to a new leader.
-    pub fn predates_0_4(&self) -> bool {
-        self.version
-            .as_ref()
-            .is_some_and(|release| release.starts_with("0.2.") || release.starts_with("0.3."))
-    }
-
-    /// Returns whether it has reported a release before 0.5, whose checks ignore required and forbidden texts.
-    pub fn predates_0_5(&self) -> bool {
-        self.predates_0_4() || self.version.as_ref().is_some_and(|release| release.starts_with("0.4."))
-    }
 }
 
 /// Answer of `gateway/wait`: whether every gateway routes by a revision.

@@ -12,14 +12,8 @@ const SAME_REPORT: Duration = Duration::from_millis(50);
 /// Returns the current request rate of a namespace on all gateways that report.
 pub fn requests_per_second(gateways: &[WithDiagnostics<Gateway>], ns: &NamespaceName) -> f64 {
     let rate = |gateway: &WithDiagnostics<Gateway>| {
-        let requests = gateway.namespaces.get(ns)?.requests();
-        if let Some(rates) = &gateway.diagnostics.requests_per_minute {
-            return Some(*rates.get(ns)? as f64 / 60.0);
-        }
-
-        // Release 0.3 has one rate for the whole gateway.
-        let total: f64 = gateway.namespaces.values().map(|traffic| traffic.requests() as f64).sum();
-        Some(gateway.requests_per_second? * requests as f64 / total.max(1.0))
+        let rates = gateway.diagnostics.requests_per_minute.as_ref()?;
+        Some(*rates.get(ns)? as f64 / 60.0)
     };
     let reporting = gateways.iter().filter(|gateway| gateway.status == GatewayStatus::Reporting);
     // The `sum` of no floats is -0.0.

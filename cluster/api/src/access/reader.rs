@@ -12,17 +12,6 @@ use kenger_types::{GatewayName, ProcessId, Revision};
 use super::caller::Caller;
 use super::client::Client;
 
-/// Gateways of release 0.1 do not name themselves. Their requests begin with this program.
-const OLD_GATEWAY: &str = "kenger-sdk-rust/0.1.";
-
-/// Programs that know the weights of nodes, but not splits.
-const WITHOUT_SPLITS: [&str; 2] = [OLD_GATEWAY, "kenger-sdk-rust/0.2."];
-
-/// Returns whether a subscriber knows splits. If not, it needs weights that have the same effect.
-pub(crate) fn knows_splits(headers: &HeaderMap) -> bool {
-    !WITHOUT_SPLITS.iter().any(|old| program(headers).starts_with(old))
-}
-
 /// Returns the client of a `sync` request.
 pub(crate) fn poller(
     client: &Client,
@@ -34,23 +23,9 @@ pub(crate) fn poller(
 }
 
 /// Returns the gateway that asks for the feed; `None` for other subscribers.
-pub(crate) fn gateway(
-    client: &Client,
-    headers: &HeaderMap,
-    caller: &Caller,
-    filter: &FeedFilter,
-) -> Option<Reader> {
-    let named = headers.get(GATEWAY).and_then(|value| value.to_str().ok()).and_then(|value| {
-        let (process, name) = value.split_once(' ')?;
-        Some((name.parse().ok()?, process.parse().ok()?))
-    });
-    match named {
-        Some((name, process)) => reader(name, Some(process), caller, filter, false),
-        None if program(headers).starts_with(OLD_GATEWAY) => {
-            reader(by_address(client, headers), None, caller, filter, false)
-        }
-        None => None,
-    }
+pub(crate) fn gateway(headers: &HeaderMap, caller: &Caller, filter: &FeedFilter) -> Option<Reader> {
+    let (process, name) = headers.get(GATEWAY)?.to_str().ok()?.split_once(' ')?;
+    reader(name.parse().ok()?, Some(process.parse().ok()?), caller, filter, false)
 }
 
 /// A client counts only for its token's own namespaces, so that a read grant cannot delay the drains of others.
@@ -108,15 +83,12 @@ mod tests {
     fn gateways_are_recognized_and_other_subscribers_are_not() {
         let process = ProcessId(7);
         let value: &'static str = format!("{process} edge 1:8081").leak();
-        let named = headers(&[("x-kenger-gateway", value), ("user-agent", "kenger-sdk-rust/0.2.0")]);
-        let gateway = gateway(&client(), &named, &Caller::default(), &FeedFilter::all()).unwrap();
+        let named = headers(&[("x-kenger-gateway", value)]);
+        let gateway = gateway(&named, &Caller::default(), &FeedFilter::all()).unwrap();
         assert_eq!((gateway.name.as_str(), gateway.process), ("edge 1:8081", Some(process)));
-        let old = headers(&[("user-agent", "kenger-sdk-rust/0.1.0")]);
-        let old = super::gateway(&client(), &old, &Caller::default(), &FeedFilter::all()).unwrap();
-        assert_eq!((old.name.as_str(), old.process), ("127.0.0.1 kenger-sdk-rust/0.1.0", None));
         for other in [&[("user-agent", "curl/8.1")][..], &[("x-kenger-gateway", "edge")], &[]] {
             assert_eq!(
-                super::gateway(&client(), &headers(other), &Caller::default(), &FeedFilter::all()),
+                super::gateway(&headers(other), &Caller::default(), &FeedFilter::all()),
                 None,
                 "{other:?}"
             );
@@ -127,7 +99,7 @@ mod tests {
     fn a_read_grant_makes_no_gateway_of_another_namespace() {
         let set =
             |names: &str| names.split_whitespace().map(|ns| ns.parse().unwrap()).collect::<BTreeSet<_>>();
-        let headers = headers(&[("user-agent", "kenger-sdk-rust/0.1.0")]);
+        let headers = headers(&[("x-kenger-gateway", format!("{} edge", ProcessId(7)).leak())]);
         for (own, requested, expected) in [
             ("shop cart", "", Some("shop cart")),
             ("shop cart", "shop pay", Some("shop")),
@@ -141,8 +113,9 @@ mod tests {
             let caller = with_rights("app", rights);
             let filter = caller.filter(Some(set(requested))).unwrap();
 
-            for recognize in [gateway, poller] {
-                let served = recognize(&client(), &headers, &caller, &filter).map(|it| it.namespaces);
+            for reader in [gateway(&headers, &caller, &filter), poller(&client(), &headers, &caller, &filter)]
+            {
+                let served = reader.map(|it| it.namespaces);
                 assert_eq!(served, expected.map(set), "{own:?} reads {requested:?}");
             }
         }

@@ -79,11 +79,9 @@ pub(crate) fn note_reader(
     caller: Option<&Caller>,
     error: &HttpError,
 ) {
-    let recognize = match uri.path() {
-        path::WATCH => reader::gateway,
-        path::SYNC => reader::poller,
-        _ => return,
-    };
+    if ![path::WATCH, path::SYNC].contains(&uri.path()) {
+        return;
+    }
     if !matches!(error.error().error, ErrorCode::Unauthenticated | ErrorCode::PermissionDenied) {
         return;
     }
@@ -93,7 +91,11 @@ pub(crate) fn note_reader(
     let allowed = scope.clone().and_then(|own| within(&requested, own));
     let only_if_known = allowed.is_none();
     let filter = FeedFilter::namespaces(allowed.unwrap_or(requested));
-    if let Some(reader) = recognize(client, headers, &Caller::default(), &filter)
+    let reader = match uri.path() {
+        path::WATCH => reader::gateway(headers, &Caller::default(), &filter),
+        _ => reader::poller(client, headers, &Caller::default(), &filter),
+    };
+    if let Some(reader) = reader
         && (!only_if_known || api.member().knows_reader(&reader))
     {
         let scope = scope.unwrap_or_default();

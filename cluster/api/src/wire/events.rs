@@ -1,16 +1,15 @@
 //! Encodes the change feed as server-sent events.
 
 use axum::body::Bytes;
-use kenger_cluster::state::{ConfigEffect, NamespaceRecord, ResourceEffect, State as Registry};
+use kenger_cluster::state::{ConfigEffect, ResourceEffect, State as Registry};
 use kenger_cluster::{FeedEvent, FeedFilter};
 use kenger_types::feed::{
     BookmarkEvent, BookmarkExtension, Change, ChangeEvent, EventName, FeedExtension, LeaderEvent,
 };
-use kenger_types::{ClusterId, Extended, Node, Revision};
+use kenger_types::{ClusterId, Extended, Revision};
 use serde::Serialize;
 
 use super::response::write_json;
-use crate::fold::FoldedWeights;
 
 /// Encodes an event for a subscriber. Subscribers whose filter matches every change share one encoding.
 pub(crate) fn change(event: &FeedEvent, filter: &FeedFilter) -> Bytes {
@@ -79,6 +78,7 @@ fn config_change(event: &FeedEvent) -> Bytes {
 pub(crate) fn snapshot(cluster_id: ClusterId, state: &Registry, filter: &FeedFilter) -> Bytes {
     let revision = state.revision();
     let namespaces = || filter.namespaces_in(state);
+    let listed = || namespaces().flat_map(|namespace| state.nodes_of(namespace.id));
     let expired = || namespaces().flat_map(|namespace| state.expired_nodes_of(namespace.id));
     let mut out = head(EventName::Snapshot, Some(revision), 64 << 10);
     out.extend_from_slice(
@@ -86,12 +86,11 @@ pub(crate) fn snapshot(cluster_id: ClusterId, state: &Registry, filter: &FeedFil
     );
     list(namespaces().map(|namespace| namespace.view()), &mut out);
     out.extend_from_slice(br#","nodes":"#);
-    list(namespaces().flat_map(|namespace| nodes(state, namespace, filter)), &mut out);
+    list(listed().map(|node| node.view()), &mut out);
 
     let mut wanted: FeedExtension = namespaces().map(|it| (it.name.clone(), it.extension())).collect();
     wanted.resources = filter.resources(state).map(|record| filter.feed_view(record)).collect();
-    let listed = namespaces().flat_map(|namespace| state.nodes_of(namespace.id));
-    wanted.static_nodes = listed.filter(|node| node.is_static).map(|node| node.id).collect();
+    wanted.static_nodes = listed().filter(|node| node.is_static).map(|node| node.id).collect();
     extension(&wanted, &mut out);
 
     if expired().next().is_some() {
@@ -113,19 +112,6 @@ pub(crate) fn snapshot(cluster_id: ClusterId, state: &Registry, filter: &FeedFil
     }
     out.push(b'}');
     end(out)
-}
-
-/// Returns the nodes of a namespace as the subscriber needs them.
-fn nodes<'a>(
-    state: &'a Registry,
-    namespace: &NamespaceRecord,
-    filter: &FeedFilter,
-) -> impl Iterator<Item = Node> + use<'a> {
-    let folded = if filter.needs_folded_splits() { FoldedWeights::new(state, namespace) } else { None };
-    state.nodes_of(namespace.id).map(move |node| match &folded {
-        Some(folded) => Node { weight: folded.of(node.id), ..node.view() },
-        None => node.view(),
-    })
 }
 
 pub(crate) fn bookmark(event: &Extended<BookmarkEvent, BookmarkExtension>) -> Bytes {

@@ -213,10 +213,9 @@ async fn a_gateway_of_another_history_has_applied_nothing() {
     assert_eq!(two.post("/api/upstream/gateway/report", last).await.field(), "cluster_id");
     assert_eq!(listed(two).await, json!([]), "it has stopped");
 
-    // A gateway of release 0.1 disconnects after the first event, and another one is ahead of this cluster.
-    Events::open(watch().header("user-agent", "kenger-sdk-rust/0.1.0")).await.snapshot().await;
+    // This gateway is ahead of the cluster.
     report(two, 1, &json!(9_999_999_999_999_u64), json!({"process": "1".repeat(32)})).await;
-    until("both are listed", || async { listed(two).await[1].is_object() }).await;
+    until("it is listed", || async { listed(two).await[0].is_object() }).await;
     assert_eq!(wait(three, "ns=web").await["gateways"], 0);
     for server in servers {
         server.stop().await;

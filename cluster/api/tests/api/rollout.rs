@@ -103,12 +103,14 @@ async fn options_reach_subscribers_together_with_their_rollout() {
     };
 
     let body = json!({"with": [{"ns": "orders", "to": "v7"}], "manual": true, "checks": ["/b", "/a", "/b"]});
-    let gateway = |release| json!({"version": release, "namespaces": {"web": {"versions": {}}, "orders": {"versions": {}}}});
-    report(&server, 1, &json!(0), gateway("0.3.0")).await;
     let rejected = restart(&server, body.clone()).await;
-    assert_eq!((rejected.status, rejected.text.contains("release 0.4")), (409, true), "{}", rejected.text);
+    assert_eq!(
+        (rejected.status, &rejected.json["coded_message"]["code"]),
+        (409, &json!("no_gateway_for_checks"))
+    );
 
-    report(&server, 2, &json!(0), gateway("0.4.0")).await;
+    let gateway = json!({"namespaces": {"web": {"versions": {}}, "orders": {"versions": {}}}});
+    report(&server, 1, &json!(0), gateway).await;
     let options = restart(&server, body).await.data()["options"].clone();
     assert_eq!(options["checks"], json!(["/b", "/a"]));
     let only_web = json!({"web": {"rollout_options": options}});
@@ -118,10 +120,7 @@ async fn options_reach_subscribers_together_with_their_rollout() {
     restart(&server, json!({"manual": true})).await.data();
     assert_eq!(next_change().await.get("namespace_extensions"), None);
 
-    let body = json!({"require_text": ["/cart Total"]});
-    assert!(restart(&server, body.clone()).await.text.contains("release 0.5"));
-    report(&server, 3, &json!(0), gateway("0.5.0")).await;
-    restart(&server, body).await.data();
+    restart(&server, json!({"require_text": ["/cart Total"]})).await.data();
     let options = next_change().await["namespace_extensions"]["web"]["rollout_options"].take();
     assert_eq!(options["texts"], json!([{"path": "/cart", "text": "Total", "is_forbidden": false}]));
     assert_eq!(options["checks"], json!(["/cart"]));

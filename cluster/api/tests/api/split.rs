@@ -1,9 +1,7 @@
 //! Splits, also for clients that know only weights.
 
-use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::support::events::Events;
 use crate::support::{Options, Server, one};
 
 async fn register(server: &Server, port: u16, version: &str) -> Value {
@@ -53,34 +51,5 @@ async fn nodes_without_a_share_are_shown_as_held() {
     server.post("/api/upstream/node/deregister", json!({"ns": "web", "host": "h", "port": 3})).await.data();
     let drained = server.post("/api/upstream/node/drain", json!({"ns": "web", "host": "h", "port": 1})).await;
     assert_eq!(drained.data()["last_node"], true);
-    server.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn old_subscribers_get_a_snapshot_with_weights_whenever_a_share_may_change() {
-    let server = one(Options::default()).await;
-    register(&server, 1, "v1").await;
-    register(&server, 2, "v2").await;
-    let watch = |program: &str| {
-        let request = server.request(Method::GET, "/api/upstream/watch").header("user-agent", program);
-        Events::open(request)
-    };
-    let (mut old, mut new) = (watch("kenger-sdk-rust/0.2.0").await, watch("kenger-sdk-rust/0.3.0").await);
-    assert_eq!(weights(&old.snapshot().await.data["nodes"]), [(1, 100), (2, 100)]);
-    new.snapshot().await;
-
-    let namespace = set(&server, json!({"v1": 95, "v2": 5})).await;
-    let change = new.expect("change").await;
-    assert_eq!(change.data["changes"][0]["namespace"]["split"], namespace["split"]);
-    assert_eq!(weights(&old.expect("snapshot").await.data["nodes"]), [(1, 9_500), (2, 500)]);
-
-    register(&server, 3, "v2").await;
-    assert_eq!(new.expect("change").await.data["changes"][0]["node"]["weight"], 100);
-    assert_eq!(weights(&old.expect("snapshot").await.data["nodes"]), [(1, 9_500), (2, 250), (3, 250)]);
-
-    server.post("/api/upstream/split/clear", json!({"ns": "web"})).await.data();
-    assert_eq!(weights(&old.expect("snapshot").await.data["nodes"]), [(1, 100), (2, 100), (3, 100)]);
-    register(&server, 4, "v2").await;
-    assert_eq!(old.expect("change").await.data["changes"][0]["node"]["port"], 4);
     server.stop().await;
 }

@@ -60,26 +60,7 @@ async fn set(client: &Client, args: &PolicySetArgs, output: Output) -> Result<()
         retry_on_conflict(if_revision, || update(client, &args.ns, &changes, if_revision)).await?;
 
     report(&args.ns, &policy, revision, output)?;
-    if args.wait.wait && policy.0.keys().any(|section| section != "rollout") {
-        check_gateway_releases(client, &args.ns).await?;
-    }
     gateway::confirm(client, args.wait, &args.ns, output).await
-}
-
-/// Fails if a gateway would confirm the revision although it ignores policies.
-async fn check_gateway_releases(client: &Client, ns: &NamespaceName) -> Result<(), CommandError> {
-    let gateways = client.gateways_with_diagnostics().await?;
-    let outdated =
-        gateways.iter().filter(|gateway| gateway.predates_0_4() && gateway.namespaces.contains_key(ns));
-    let names: Vec<_> = outdated.map(|gateway| gateway.name.as_str()).collect();
-    if names.is_empty() {
-        return Ok(());
-    }
-
-    Err(CommandError::Unconfirmed(format!(
-        "the policy was set, but gateways before release 0.4 ignore it; upgrade {}",
-        names.join(", ")
-    )))
 }
 
 /// Reads the policy and writes it back with the changes, unless it has changed in between. Deletes an empty policy.

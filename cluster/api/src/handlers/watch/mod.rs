@@ -61,7 +61,6 @@ pub(crate) async fn watch(
         rejection::note_reader(api, &request.client, (&request.uri, &request.headers), Some(caller), error);
     })?;
     let filter = filter.with_kinds(resource_kinds(&request.headers)?).with_secrets(caller.route_secrets());
-    let filter = if reader::knows_splits(&request.headers) { filter } else { filter.with_folded_splits() };
     open(api.clone(), Caller::clone(caller), request, filter).await.map(Feed)
 }
 
@@ -106,8 +105,8 @@ async fn open(
     // The revision of another cluster is meaningless here. If this cluster has replaced it, the subscriber gets a snapshot.
     // Otherwise it gets a bookmark with the id of this cluster and gives up, so that its attempts do not cost a snapshot each.
     let after = if other_cluster.is_some() { foreign_cluster.map(|_| state.revision()) } else { after };
-    let gateway = reader::gateway(&client, &headers, &caller, &filter)
-        .map(|gateway| Reader { foreign_cluster, ..gateway });
+    let gateway =
+        reader::gateway(&headers, &caller, &filter).map(|gateway| Reader { foreign_cluster, ..gateway });
     let subscription = api.member().subscribe(after, filter);
     // Until the stream ends, it counts against the caller's limit, and its connection counts as in use.
     let held = (place, client.activity.in_use());

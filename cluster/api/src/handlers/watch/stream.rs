@@ -13,9 +13,9 @@ use axum::body::Bytes;
 use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use kenger_cluster::connections::InUse;
-use kenger_cluster::{FeedEvent, FeedItem, Leadership, Reader, Subscription};
+use kenger_cluster::{FeedItem, Leadership, Reader, Subscription};
 use kenger_types::api::header;
-use kenger_types::feed::{BookmarkEvent, BookmarkExtension, Change, LeaderEvent};
+use kenger_types::feed::{BookmarkEvent, BookmarkExtension, LeaderEvent};
 use kenger_types::{ClusterId, Extended, Revision};
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
@@ -27,9 +27,6 @@ use crate::wire::{events, response};
 
 /// An idle stream sends a bookmark this often.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(5);
-
-/// A gateway of release 0.1 does not name the cluster that it follows. If it rejects this one, it disconnects within this time.
-const REJECTS_WITHIN: Duration = Duration::from_secs(1);
 
 /// A stream ends when its condition is no longer true.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,7 +79,6 @@ pub(super) struct EventStream {
     /// The subscriber, if it is a gateway, and the time of the next note about it.
     gateway: Option<Reader>,
     note_due: Instant,
-    opened_at: Instant,
     _held: (Reservation, InUse),
 }
 
@@ -111,7 +107,6 @@ impl EventStream {
             wants_report: false,
             gateway,
             note_due: Instant::now(),
-            opened_at: Instant::now(),
             _held: held,
         }
     }
@@ -186,11 +181,6 @@ impl EventStream {
                     item.encoded(move |state, filter| events::snapshot(cluster_id, state, filter)).await;
                 Some(self.send(item.revision(), event))
             }
-            FeedItem::Event(event) if self.changes_folded_weights(&event) => {
-                // Begins again with a snapshot, because the weights of other nodes have changed, too.
-                self.subscription = self.api.member().subscribe(None, self.subscription.filter().clone());
-                None
-            }
             FeedItem::Event(event) => {
                 let encoded = events::change(&event, self.subscription.filter());
                 Some(self.send(event.revision, encoded))
@@ -201,16 +191,6 @@ impl EventStream {
                 is_news.then(|| self.bookmark(revision, false))
             }
         }
-    }
-
-    /// Returns whether a change affects the weights by which the splits are expressed for an old subscriber.
-    fn changes_folded_weights(&self, event: &FeedEvent) -> bool {
-        let state = self.api.member().state();
-        self.subscription.filter().needs_folded_splits()
-            && event.changes.iter().any(|change| match change {
-                Change::NamespacePut { .. } => true,
-                _ => state.namespace(change.namespace()).is_some_and(|namespace| namespace.split.is_some()),
-            })
     }
 
     /// Returns the event of an idle stream: a bookmark, or a comment if the first event is not sent yet.
@@ -254,9 +234,7 @@ impl EventStream {
             && now >= self.note_due
         {
             self.note_due = now + BOOKMARK_INTERVAL;
-            let may_reject = gateway.process.is_none() && now - self.opened_at < REJECTS_WITHIN;
-            let revision =
-                if may_reject || gateway.foreign_cluster.is_some() { Revision(0) } else { revision };
+            let revision = if gateway.foreign_cluster.is_some() { Revision(0) } else { revision };
             self.api.member().note_reader(Reader { revision, ..gateway.clone() });
         }
         event

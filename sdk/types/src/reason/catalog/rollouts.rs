@@ -148,10 +148,6 @@ reasons! {
         "{progress}；本阶段还需要 {count} 个成功响应";
 
     // Texts and Prometheus queries of a rollout.
-    no_gateway_for_texts(ns: Text)
-        "required and forbidden texts need a gateway of release 0.5 or later, but none reports for {ns}; see \
-         `kengerctl gateway list`",
-        "必需文本和禁止文本需要 0.5 或更高版本的网关，但没有这样的网关上报 {ns}；见 `kengerctl gateway list`";
     no_prometheus()
         "the rollout has a query, but the leader has no `prometheus_url`; set it on every member",
         "此发布带有查询，但 leader 没有设置 `prometheus_url`；请在每个成员上设置";
