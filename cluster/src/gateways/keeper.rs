@@ -12,7 +12,6 @@ use kenger_judge::StepReports;
 use kenger_state::NodeRecord;
 use kenger_types::api::{RolloutDetails, RolloutNow};
 use kenger_types::gateway::{Delay, ForgetOutcome, Gateway, GatewayReport, WithDiagnostics};
-use kenger_types::reason::legacy;
 use kenger_types::{Extended, GatewayName, NamespaceName, Revision};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -50,10 +49,6 @@ const NOTES_GATHER: Duration = Duration::from_millis(100);
 
 /// The leader sends the list of gateways to the other members this often, so that the next leader can name silent ones.
 const SHARE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// A leader of release 0.2 does not answer the question for the list, but sends the list within [`SHARE_INTERVAL`]. Each
-/// question takes some seconds then. A leader of release 0.1 has no list.
-const LIST_REFUSALS_MAX: usize = 4;
 
 /// A new leader may not know all gateways. They connect to it and report within this time.
 const FIRST_REPORTS_WITHIN: Duration = Duration::from_secs(3);
@@ -163,18 +158,14 @@ impl GatewayKeeper {
         self.shared.ask(&Question::Refresh).await.map(drop)
     }
 
-    /// See [`GatewayTable::forget`]. Returns `None` if the leader's release cannot do so.
+    /// See [`GatewayTable::forget`].
     ///
     /// # Errors
     /// There is no leader.
-    pub(crate) async fn forget(
-        &self,
-        name: &GatewayName,
-        force: bool,
-    ) -> Result<Option<ForgetOutcome>, ReadError> {
-        let Some(first) = self.forget_silent(name, SILENT_AFTER, force).await? else { return Ok(None) };
+    pub(crate) async fn forget(&self, name: &GatewayName, force: bool) -> Result<ForgetOutcome, ReadError> {
+        let first = self.forget_silent(name, SILENT_AFTER, force).await?;
         if first.running == 0 {
-            return Ok(Some(first));
+            return Ok(first);
         }
 
         // A process that has reported recently may have died since.
@@ -185,11 +176,9 @@ impl GatewayKeeper {
             tokio::time::sleep(LIVENESS_PROBE_WAIT).await;
         }
 
-        let Some(mut outcome) = self.forget_silent(name, env.now() - began, force).await? else {
-            return Ok(None);
-        };
+        let mut outcome = self.forget_silent(name, env.now() - began, force).await?;
         outcome.forgotten += first.forgotten;
-        Ok(Some(outcome))
+        Ok(outcome)
     }
 
     async fn forget_silent(
@@ -197,10 +186,12 @@ impl GatewayKeeper {
         name: &GatewayName,
         silent_for: Duration,
         force: bool,
-    ) -> Result<Option<ForgetOutcome>, ReadError> {
+    ) -> Result<ForgetOutcome, ReadError> {
         let question = Question::Forget { name: name.clone(), silent_ms: millis(silent_for), force };
-        let attempt = |leader| async { forget_outcome(self.shared.ask_once(leader, &question).await) };
-        self.shared.leader.until_answered(attempt).await
+        match self.shared.ask(&question).await? {
+            Answer::Forgotten(outcome) => Ok(outcome),
+            _ => Err(unexpected()),
+        }
     }
 
     /// Returns the present figures of all active rollouts.
@@ -404,15 +395,13 @@ impl Shared {
 
     /// Asks the leader for the list of gateways, until this member has it.
     async fn fetch_list(self: Arc<Self>) {
-        let mut refusals = 0;
-        while !self.has_list.load(Ordering::Relaxed) && refusals < LIST_REFUSALS_MAX {
+        while !self.has_list.load(Ordering::Relaxed) {
             match self.ask(&Question::AllKnown).await {
                 Ok(Answer::Known(readers)) => self.adopt(&readers),
                 Err(ReadError::Stopping) => return,
-                _ => refusals += usize::from(self.leader.leader().is_ok()),
+                _ => {}
             }
         }
-        self.has_list.store(true, Ordering::Relaxed);
     }
 
     /// Waits until all gateways meet the condition, or until this time.
@@ -532,39 +521,10 @@ impl Shared {
     }
 }
 
-/// Returns `None` if the leader does not know the question, so that it is not retried.
-fn forget_outcome(answer: Result<Answer, ReadError>) -> Result<Option<ForgetOutcome>, ReadError> {
-    match answer {
-        Ok(Answer::Forgotten(outcome)) => Ok(Some(outcome)),
-        Ok(_) => Err(unexpected()),
-        Err(ReadError::NoLeader(reason)) if legacy::is_forget_unsupported(&reason) => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn unexpected() -> ReadError {
     ReadError::NoLeader("the leader sent an unexpected response".to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_leader_that_cannot_forget_is_not_mistaken_for_a_missing_leader() {
-        #[derive(Debug, serde::Deserialize)]
-        enum OldQuestion {
-            Refresh,
-        }
-        let question = Question::Forget { name: "edge".parse().unwrap(), silent_ms: 0, force: false };
-        let error =
-            serde_json::from_slice::<OldQuestion>(&serde_json::to_vec(&question).unwrap()).unwrap_err();
-
-        assert_eq!(forget_outcome(Err(ReadError::NoLeader(error.to_string()))), Ok(None));
-        assert!(forget_outcome(Err(ReadError::NoLeader("this member does not lead".to_owned()))).is_err());
-    }
 }

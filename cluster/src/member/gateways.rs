@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use kenger_outbound::Prometheus;
-use kenger_state::Schema;
 use kenger_types::api::{RolloutDetails, RolloutNow};
 use kenger_types::gateway::{Delay, ForgetOutcome, Gateway, GatewayReport, WithDiagnostics};
 use kenger_types::{Extended, GatewayName, NamespaceName};
@@ -48,8 +47,7 @@ impl Member {
         Box::pin(self.parts().gateways.list())
     }
 
-    /// Removes the dead processes of a gateway, and with `force` also those that members reject. Returns `None` if the
-    /// leader is older than release 0.4.
+    /// Removes the dead processes of a gateway, and with `force` also those that members reject.
     ///
     /// # Errors
     /// There is no leader.
@@ -57,7 +55,7 @@ impl Member {
         &'a self,
         name: &'a GatewayName,
         force: bool,
-    ) -> BoxFuture<'a, Result<Option<ForgetOutcome>, ReadError>> {
+    ) -> BoxFuture<'a, Result<ForgetOutcome, ReadError>> {
         Box::pin(self.parts().gateways.forget(name, force))
     }
 

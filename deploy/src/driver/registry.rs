@@ -6,7 +6,7 @@ use std::time::Duration;
 use kenger_sdk::{Client, Consistency, HistoryQuery, NodeQuery};
 use kenger_types::api::{NamespaceAdd, RolloutDetails, RolloutRequest, RolloutSelect, SplitSet};
 use kenger_types::inventory::{AWAIT_MACHINES, ROLLBACK};
-use kenger_types::policy::{Period, Policy, ReplayPattern, RolloutPolicy};
+use kenger_types::policy::{Period, Policy, ReplayPattern};
 use kenger_types::reason::{Reason, code};
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::route::{Route, RouteKey};
@@ -398,11 +398,7 @@ impl Registry {
         request.again = true;
         request.steps = Some(vec![Share::ALL].try_into()?);
         request.manual = Some(true);
-        let policy = self.client.resource::<Policy>(self.namespace.as_str()).await?;
-        disable_checks_and_vetoes(
-            &mut request,
-            &policy.map(|stored| stored.spec).unwrap_or_default().rollout,
-        );
+        disable_checks_and_vetoes(&mut request);
         self.start_or_join(&request).await.map(Some)
     }
 
@@ -455,18 +451,16 @@ impl Registry {
     }
 }
 
-fn disable_checks_and_vetoes(request: &mut RolloutRequest, policy: &RolloutPolicy) {
+fn disable_checks_and_vetoes(request: &mut RolloutRequest) {
     request.checks = Some(Vec::new());
-    // Members of release 0.4 reject these fields, even if they are empty.
-    if policy.has_veto_fields() {
-        request.require_text = Some(Vec::new());
-        request.forbid_text = Some(Vec::new());
-        request.queries = Some(Vec::new());
-    }
+    request.require_text = Some(Vec::new());
+    request.forbid_text = Some(Vec::new());
+    request.queries = Some(Vec::new());
 }
 
 #[cfg(test)]
 mod tests {
+    use kenger_types::policy::RolloutPolicy;
     use serde_json::{from_value, json};
 
     use super::*;
@@ -474,12 +468,9 @@ mod tests {
     #[test]
     fn the_policy_cannot_veto_a_switch() {
         let mut request = RolloutRequest::new("web".parse().unwrap(), "v1".parse().unwrap());
-        disable_checks_and_vetoes(&mut request, &RolloutPolicy::default());
-        assert!(request.queries.is_none());
-
         let policy = json!({"require_text": ["New"], "forbid_text": ["Old"], "queries": ["a < 1"]});
         let policy: RolloutPolicy = from_value(policy).unwrap();
-        disable_checks_and_vetoes(&mut request, &policy);
+        disable_checks_and_vetoes(&mut request);
         request.apply_defaults(|_| policy.clone()).unwrap();
         assert_eq!(request.options().quoted_flags(), "");
     }

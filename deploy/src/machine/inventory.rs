@@ -3,8 +3,8 @@
 use std::fs;
 
 use kenger_sdk::Client;
+use kenger_types::NamespaceName;
 use kenger_types::inventory::{CommandRecord, DeploymentRecord, SettingsDifference, TokenClaim};
-use kenger_types::{ErrorCode, NamespaceName};
 use kengerctl::shared::retry_on_conflict;
 
 use super::layout::{Layout, Service};
@@ -26,7 +26,7 @@ pub async fn record(client: &Client, record: &DeploymentRecord) {
                 ));
             }
         }
-        // The members have an earlier release, or the variables are too large.
+        // The variables may be too large.
         Err(CommandError::Registry(error)) if error.code().is_some() => {
             warn_of_failure("backups will lack the values of the variables", Err(error));
             let line = CommandRecord::new(ns.clone(), [(version.clone(), command.clone())].into());
@@ -83,10 +83,7 @@ pub fn namespaces(layout: &Layout) -> Vec<NamespaceName> {
 }
 
 fn warn_of_failure(consequence: &str, result: Result<(), impl Into<CommandError>>) {
-    match result.map_err(Into::<CommandError>::into) {
-        Ok(()) => {}
-        // A member of an earlier release.
-        Err(CommandError::Registry(error)) if error.code() == Some(ErrorCode::PathNotFound) => {}
-        Err(error) => warn(&format!("{consequence}: {}", error.describe().0)),
+    if let Err(error) = result {
+        warn(&format!("{consequence}: {}", error.into().describe().0));
     }
 }

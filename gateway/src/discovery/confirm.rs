@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_sdk::Client;
+use kenger_types::NodeId;
 use kenger_types::api::HeardQuery;
-use kenger_types::{ErrorCode, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::status::FeedStatus;
@@ -49,10 +49,7 @@ async fn ask(client: &Client, router: &Router, feed: &FeedStatus, ids: &[NodeId]
             Ok(_) if feed.report().member.is_none() => {}
             Ok(nodes) => {
                 let heard: HashMap<_, _> = nodes.into_iter().map(|node| (node.id, node)).collect();
-                return router.confirm(&|id| Some(Confirmation::Heard(*heard.get(&id)?, asked_at)));
-            }
-            Err(error) if error.code() == Some(ErrorCode::PathNotFound) => {
-                return router.confirm(&|_| Some(Confirmation::Unsupported));
+                return router.confirm(&|id| Some(Confirmation { heard: *heard.get(&id)?, asked_at }));
             }
             // The feed logs an outage.
             Err(error) => tracing::debug!(%error, "cannot ask the registry about nodes"),

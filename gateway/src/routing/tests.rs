@@ -78,7 +78,7 @@ impl Sim {
                 let mut heard = NodeHeard::never(id);
                 heard.registered_ms_ago = Some(0);
                 let is_dead = self.dead.iter().any(|port| id.0 == u64::from(*port));
-                (!is_dead).then(|| Confirmation::Heard(heard, Instant::now()))
+                (!is_dead).then(|| Confirmation { heard, asked_at: Instant::now() })
             });
         }
         tokio::time::advance(end.saturating_duration_since(Instant::now())).await;

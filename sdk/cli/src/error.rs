@@ -167,11 +167,6 @@ fn translated(message: String) -> String {
     .fold(message, |message, (api, cli)| message.replace(api, cli))
 }
 
-/// Returns whether a member has rejected a request because its release does not know one of the fields.
-pub(crate) fn is_unknown_field(error: &Error) -> bool {
-    error.code() == Some(ErrorCode::InvalidArgument) && legacy::is_unknown_field(&error.to_string())
-}
-
 fn registry_exit(error: &Error) -> Exit {
     match error {
         Error::Config(_) => Exit::Usage,

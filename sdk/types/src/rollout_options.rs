@@ -120,11 +120,6 @@ impl RolloutOptions {
         Ok(())
     }
 
-    /// Returns whether there are texts or queries, which need release 0.5 on all members.
-    pub fn has_vetoes(&self) -> bool {
-        !self.texts.is_empty() || !self.queries.is_empty()
-    }
-
     /// Returns the flags of `kengerctl rollout start` that select these options, without shell quoting.
     pub fn flags(&self) -> Vec<String> {
         let mut flags: Vec<_> = self.checks.iter().map(|path| format!("--check={path}")).collect();

@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use fake::{Member, Reply, error, hung, json_reply, nobody, node_json, ok};
 use kenger_types::ErrorCode;
+use kenger_types::cluster::ClusterStatus;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
@@ -391,12 +392,15 @@ async fn the_status_of_a_cluster_without_a_leader_has_exit_code_69() {
     let status = |leader: Value| {
         json!({
             "cluster_id": "00000000000000000000000000000001", "member_id": 1, "leader_id": leader, "term": 3,
-            "revision": 42, "members": [unreachable.clone()]
+            "revision": 42, "members": [unreachable.clone()], "commits": false
         })
     };
-    // A member of release 0.4 has no list of problems.
-    let no_list = || error(ErrorCode::PathNotFound, "there is no such path");
-    let responses = vec![ok(&status(Value::Null)), no_list(), ok(&status(json!(2))), no_list()];
+    let problems = |status: Value| {
+        let status: ClusterStatus = serde_json::from_value(status).unwrap();
+        ok(&json!({"problems": status.problems()}))
+    };
+    let responses = [Value::Null, json!(2)].map(status).map(|status| [ok(&status), problems(status)]);
+    let responses = responses.into_iter().flatten().collect();
     let member = Member::answering_in_turn(responses).await;
     let ran = run(&member.url(), &["cluster", "status"]).await;
     assert_eq!(ran.code, 69);

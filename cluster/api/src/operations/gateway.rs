@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kenger_cluster::state::State as Registry;
 use kenger_cluster::state::audit::{AuditEvent, Retention};
-use kenger_cluster::state::{Schema, State as Registry};
 use kenger_cluster::{Condition, Reader};
 use kenger_types::gateway::{
     Delay, Diagnostics, ForgetOutcome, Gateway, GatewayForget, GatewayReport, NamespaceTraffic, Propagation,
@@ -113,12 +113,7 @@ pub(crate) async fn forget(
     if force {
         check_cannot_return(api, &gateway).await?;
     }
-    let Some(mut outcome) = api.member().forget_gateway(&gateway, force).await? else {
-        let message = "the leader runs a release before 0.4, which cannot forget gateways; upgrade it, or transfer \
-                       leadership to an upgraded member";
-        return Err(HttpError::new(ErrorCode::Conflict, message));
-    };
-
+    let mut outcome = api.member().forget_gateway(&gateway, force).await?;
     if outcome.forgotten == 0 && outcome.running > 0 {
         let message = format!("gateway {gateway:?} is still running and may forward requests; stop it first");
         return Err(HttpError::new(ErrorCode::Conflict, message));

@@ -63,7 +63,7 @@ pub(super) fn of_gateway(gateway: &WithDiagnostics<Gateway>, all: &Gateways) -> 
         (reason::gateway_cut_off(name, cause.clone()), reason::replace_credentials(shell_word(name.as_str())))
     } else if let Some(cluster) = diagnostics.foreign_cluster {
         (reason::gateway_foreign(name, cluster), reason::replace_cluster(cluster))
-    } else if is_down(gateway) && !has_successor() {
+    } else if gateway.diagnostics.down && !has_successor() {
         (reason::gateway_down(name), reason::restart_gateway(shell_word(name.as_str())))
     } else {
         let ingress = diagnostics.ingress.as_ref().filter(|ingress| ingress.keys_missing > 0)?;
@@ -96,11 +96,6 @@ pub(super) fn of_proxy(gateway: &WithDiagnostics<Gateway>) -> Option<Problem> {
         false => reason::trust_own_proxy(proxy),
     };
     Some(Problem::new(Subject::Gateway, &gateway.name, untrusted, remedy))
-}
-
-/// A leader of release 0.4 does not say so, but has the version of a gateway that has reported.
-fn is_down(gateway: &WithDiagnostics<Gateway>) -> bool {
-    gateway.diagnostics.down || (gateway.status == GatewayStatus::Silent && gateway.version.is_some())
 }
 
 /// Checks the namespaces that a route or a gateway's listener forwards to.

@@ -28,7 +28,7 @@ impl Sim {
         self.router.confirm(&|id| {
             let mut heard = NodeHeard::never(id);
             edit(&mut heard);
-            Some(Confirmation::Heard(heard, Instant::now()))
+            Some(Confirmation { heard, asked_at: Instant::now() })
         });
     }
 }
@@ -261,14 +261,6 @@ async fn a_container_that_closes_its_connections_and_vanishes_has_ended() {
     sim.take_over(&[1], &TIMED_OUT).await;
     sim.hear(|heard| heard.claimed_ms_ago = Some(0));
     assert!(sim.ports().is_empty());
-}
-
-#[tokio::test(start_paused = true)]
-async fn with_members_that_cannot_confirm_nodes_health_checks_decide() {
-    let mut sim = Sim::running(&[1, 2]).await;
-    sim.take_over(&[1], &REFUSED).await;
-    sim.router.confirm(&|_| Some(Confirmation::Unsupported));
-    assert_eq!(sim.ports(), [1, 2]);
 }
 
 impl Sim {

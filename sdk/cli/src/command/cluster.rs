@@ -98,12 +98,12 @@ async fn ask_all(client: &Client) -> Result<Answer<Status>, Error> {
 
 async fn status(client: &Client, output: Output) -> Result<(), CommandError> {
     let mut asked = best_status(client).await?;
-    let mut problems = problems_of(client, &asked, output).await;
+    let mut problems = client.cluster_problems_of(&asked.endpoint).await;
 
     // The test write has revealed a fault or outlasted an election, or the member has just failed. Another may know better.
     if !problems.as_ref().is_ok_and(|list| outage(list).is_none() == commits(&asked.data)) {
         asked = best_status(client).await?;
-        problems = problems_of(client, &asked, output).await;
+        problems = client.cluster_problems_of(&asked.endpoint).await;
     }
 
     let mut status = Extended { inner: asked.data, extension: problems? };
@@ -114,24 +114,8 @@ async fn status(client: &Client, output: Output) -> Result<(), CommandError> {
     outage(&status.extension).map_or(Ok(()), |outage| Err(CommandError::Unavailable(outage.to_string())))
 }
 
-/// Since release 0.7, a member reports an outage unless it can commit a test write.
-async fn problems_of(client: &Client, asked: &Answer<Status>, output: Output) -> Result<ProblemList, Error> {
-    let listed = client.cluster_problems_of(&asked.endpoint).await;
-    let status = &asked.data;
-    match listed {
-        listed if status.extension.commits.is_some() => listed,
-        // Earlier releases trust a leader without a majority.
-        Ok(list) if outage(&list).is_none() && !commits(status) => Ok(status.problems().into()),
-        Ok(list) => Ok(list),
-        Err(error) => {
-            output.remark(&format!("only the problems of members are listed: {error}"));
-            Ok(status.problems().into())
-        }
-    }
-}
-
 fn commits(status: &Status) -> bool {
-    status.extension.commits.unwrap_or_else(|| status.outage().is_none())
+    status.extension.commits == Some(true)
 }
 
 fn outage(list: &ProblemList) -> Option<&Problem> {

@@ -7,7 +7,7 @@ use kenger_types::api::path;
 use kenger_types::gateway::{
     ForgetOutcome, Gateway, GatewayForget, GatewayReport, Propagation, WithDiagnostics,
 };
-use kenger_types::{ErrorCode, Host, NamespaceName, Port, Revision, Wait, Weight};
+use kenger_types::{Host, NamespaceName, Port, Revision, Wait, Weight};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
@@ -75,7 +75,7 @@ impl Client {
     /// Removes a dead gateway, so that waits and drains no longer depend on it. Idempotent.
     ///
     /// # Errors
-    /// See [`Error`]. The code is `conflict` if the gateway is running, or if the leader is older than release 0.4.
+    /// See [`Error`]. The code is `conflict` if the gateway is running.
     pub async fn forget_gateway(&self, body: &GatewayForget) -> Result<ForgetOutcome, Error> {
         let call = Call::post(path::GATEWAY_FORGET, body, Repeat::Idempotent)?;
         Ok(self.call(&call.wait(FORGET_WAIT)).await?.data)
@@ -97,7 +97,7 @@ impl Client {
     }
 
     /// As [`Client::wait_for_gateways`], after a change of a route to `ns`. Only gateways count whose token is valid for
-    /// `ns`, or without it for all namespaces. With members before release 0.5, all gateways count.
+    /// `ns`, or without it for all namespaces.
     ///
     /// # Errors
     /// See [`Client::wait_for_gateways`].
@@ -109,12 +109,7 @@ impl Client {
     ) -> Result<Propagation, Error> {
         let call = Call::get(path::GATEWAY_WAIT).query("revision", revision).query("ns", ns);
         let call = call.query("routes", Some(true)).query("wait", Some(wait)).wait(wait.get());
-        match self.call::<Propagation>(&call).await {
-            Err(error) if error.code() == Some(ErrorCode::InvalidArgument) => {
-                self.wait_for_gateways(revision, None, wait).await
-            }
-            result => Ok(result?.data),
-        }
+        Ok(self.call(&call).await?.data)
     }
 
     /// Reports as a gateway. Idempotent.

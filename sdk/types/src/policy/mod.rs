@@ -196,11 +196,6 @@ impl RolloutPolicy {
     pub fn replay_patterns(&self) -> Option<&[ReplayPattern]> {
         if self.no_replay == Some(true) { Some(&[]) } else { self.replay.as_deref() }
     }
-
-    /// Returns whether a field is set that members before release 0.5 cannot read, even if its list is empty.
-    pub fn has_veto_fields(&self) -> bool {
-        self.require_text.is_some() || self.forbid_text.is_some() || self.queries.is_some()
-    }
 }
 
 impl Kind for Policy {

@@ -1,5 +1,5 @@
-//! Reads the texts of releases before 0.5, which have no codes: reasons in their states and backups, the reports of their
-//! gateways, and the errors of their members. No other module may match Kenger's own texts.
+//! Reads the texts of releases before 0.5, which have no codes: reasons in their states, backups and gateway
+//! caches. No other module may match Kenger's own texts.
 //!
 //! Released texts never change, so the English templates of the catalog serve as patterns. `released.txt` has the texts
 //! of the releases.
@@ -40,19 +40,9 @@ pub(crate) fn is_capacity_shortage(reason: &str) -> bool {
     reason.contains(CAPACITY_TEXT)
 }
 
-/// Returns whether a member has rejected a request because its release does not know one of the fields.
-pub fn is_unknown_field(message: &str) -> bool {
-    message.contains("unknown field `")
-}
-
 /// Returns whether it is a gateway's admin API that does not have a path.
 pub fn is_from_gateway_admin(message: &str) -> bool {
     message.contains(" does not exist; the paths are /nodes /health ")
-}
-
-/// Returns whether a leader from before release 0.4 has rejected the question `forget` of another member.
-pub fn is_forget_unsupported(message: &str) -> bool {
-    message.starts_with("unknown variant `forget`")
 }
 
 fn parse(text: &str, depth: usize) -> Reason {

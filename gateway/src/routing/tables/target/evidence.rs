@@ -21,11 +21,10 @@ const UNRESPONSIVE_MAX: Duration = Duration::from_secs(30);
 
 /// What the registry has said about a node.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Confirmation {
-    /// The response to a question that was sent at this time.
-    Heard(NodeHeard, Instant),
-    /// The cluster has a member of release 0.6, so health checks alone decide.
-    Unsupported,
+pub(crate) struct Confirmation {
+    pub(crate) heard: NodeHeard,
+    /// When the question was sent.
+    pub(crate) asked_at: Instant,
 }
 
 impl Target {
@@ -148,19 +147,19 @@ impl Target {
         }
 
         let is_reachable = !self.endpoint.is_unreachable();
-        match confirmation {
-            Confirmation::Heard(heard, asked_at) if !heard.is_static => {
-                for (event, ms_ago) in [
-                    (Event::Registration, heard.registered_ms_ago),
-                    (Event::Heartbeat { is_reachable }, heard.heard_ms_ago),
-                    (Event::Claim, heard.claimed_ms_ago),
-                ] {
-                    if let Some(at) = ms_ago.and_then(|ms| asked_at.checked_sub(Duration::from_millis(ms))) {
-                        self.record(event, at);
-                    }
+        let Confirmation { heard, asked_at } = confirmation;
+        if heard.is_static {
+            self.record(Event::Reset, Instant::now());
+        } else {
+            for (event, ms_ago) in [
+                (Event::Registration, heard.registered_ms_ago),
+                (Event::Heartbeat { is_reachable }, heard.heard_ms_ago),
+                (Event::Claim, heard.claimed_ms_ago),
+            ] {
+                if let Some(at) = ms_ago.and_then(|ms| asked_at.checked_sub(Duration::from_millis(ms))) {
+                    self.record(event, at);
                 }
             }
-            Confirmation::Heard(..) | Confirmation::Unsupported => self.record(Event::Reset, Instant::now()),
         }
         if self.identity == Identity::Confirmed && !is_reachable {
             self.endpoint.expect_start();

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use kenger_sdk::{Client, Error};
 use kenger_types::ErrorCode;
-use kenger_types::api::{RolloutPromote, RolloutSelect};
+use kenger_types::api::RolloutPromote;
 use kenger_types::rollout::Rollout;
 
 use super::pending::PendingPromotion;
 use super::release::{find, last_rollout};
 use crate::args::RolloutPromoteArgs;
-use crate::error::{CommandError, is_unknown_field};
+use crate::error::CommandError;
 use crate::output::Output;
 
 /// Maximum number of retries after an unknown outcome, and the wait before each. Together they outlast an election.
@@ -52,7 +52,7 @@ pub(super) async fn promote(
     if unconfirmed_step.is_none_or(|earlier| earlier < step) && step <= current.step {
         pending.record(step);
     }
-    let outcome = match send(client, &body, &current).await {
+    let outcome = match client.promote_rollout_from(&body).await {
         Err(unknown @ Error::OutcomeUnknown { .. }) => resolve(client, &body).await.unwrap_or(Err(unknown)),
         known => known,
     };
@@ -69,17 +69,6 @@ pub(super) async fn promote(
         pending.clear();
     }
     Ok(outcome?)
-}
-
-/// Sends the first request. A member of release 0.3 gets it without the condition, if that was true a moment ago.
-async fn send(client: &Client, body: &RolloutPromote, current: &Rollout) -> Result<Rollout, Error> {
-    let is_current = body.rollout == Some(current.id) && body.from_step == Some(current.step);
-    match client.promote_rollout_from(body).await {
-        Err(error) if is_current && is_unknown_field(&error) => {
-            client.promote_rollout(&RolloutSelect { ns: body.ns.clone(), full: body.full }).await
-        }
-        outcome => outcome,
-    }
 }
 
 /// Determines an unknown outcome by reads and conditional retries. Returns `None` if it remains unknown.

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use kenger_sdk::{Client, Error};
+use kenger_sdk::Client;
 use kenger_types::api::{RolloutDetails, RolloutRequest};
 use kenger_types::policy::Policy;
 use kenger_types::rollout::{Replacement, Rollout};
@@ -16,7 +16,7 @@ use super::plan::{Traffic, describe_steps, rate_text};
 use super::release::{find, release, suggestion};
 use super::wait::wait;
 use crate::args::{RolloutStartArgs, ServiceTarget};
-use crate::error::{CommandError, is_unknown_field};
+use crate::error::CommandError;
 use crate::output::Output;
 
 /// The leader has the first reports about a new rollout within this time.
@@ -30,7 +30,7 @@ pub(super) async fn start(
 ) -> Result<(), CommandError> {
     let waits = args.wait;
     let body = request(args)?;
-    let rollout = client.start_rollout_with_options(&body).await.map_err(|error| explain(error, &body))?;
+    let rollout = client.start_rollout_with_options(&body).await?;
 
     let plan = if output.is_json() { Ok(String::new()) } else { plan(client, &body, &rollout).await };
     // The exit code of a failed read would claim that nothing was done.
@@ -129,24 +129,6 @@ fn replacements(args: &RolloutStartArgs) -> Result<Vec<Replacement>, CommandErro
         Ok(Replacement { from: from.map(|old| old.version.clone()), ns, to })
     };
     services.into_iter().map(replacement).collect()
-}
-
-fn explain(error: Error, body: &RolloutRequest) -> CommandError {
-    if !is_unknown_field(&error) {
-        return error.into();
-    }
-    if body.options().has_vetoes() {
-        let message =
-            "this member runs a release before 0.5; upgrade all members, or start without texts and queries";
-        return CommandError::Conflict(message.to_owned());
-    }
-    let flags = body.options().flags().join(" ");
-    if flags.is_empty() {
-        return error.into();
-    }
-    CommandError::Conflict(format!(
-        "this member runs a release before 0.4; upgrade all members, or start without `{flags}`"
-    ))
 }
 
 /// Describes a new rollout. Times are those of the service with the fewest requests.
