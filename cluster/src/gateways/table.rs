@@ -375,10 +375,6 @@ impl GatewayTable {
             }
             if let Some(step) = last.diagnostics.rollouts.get(namespace) {
                 reports.steps.push((last.process, step.clone()));
-            } else if let Some(step) = last.namespaces.get(namespace).and_then(|it| it.step.clone()) {
-                reports.legacy_steps.push((last.process, step));
-                let problems = last.nodes.iter().filter_map(|node| Some((node.id, node.problem.clone()?)));
-                reports.legacy_problems.extend(problems);
             }
         }
         reports

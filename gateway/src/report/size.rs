@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use kenger_types::gateway::{GatewayReport, NamespaceTraffic, WithDiagnostics};
 use kenger_types::limits::REPORT_MAX_BYTES;
 use kenger_types::outcome::{Counter, Counts, Outcome};
-use kenger_types::step_report::{PageState, PathCounts, StepReport};
+use kenger_types::step_report::{CohortCounts, PageState, PathCounts, StepReport};
 
 type Report = WithDiagnostics<GatewayReport>;
 
@@ -22,7 +22,7 @@ const MANY_NAMESPACES: usize = 1_024;
 const NAMESPACES_BYTES_MAX: usize = REPORT_MAX_BYTES * 3 / 4;
 
 /// Each drops more important data than the one before.
-const REDUCTIONS: [fn(&mut Report); 17] = [
+const REDUCTIONS: [fn(&mut Report); 18] = [
     // The texts remain.
     |report| report.diagnostics.coded_problems.clear(),
     // Without the names, `more_draining` applies to all namespaces.
@@ -56,7 +56,7 @@ const REDUCTIONS: [fn(&mut Report); 17] = [
     |report| sample_cohorts(report, 8),
     |report| keep_busiest_checks(report, BUSIEST_CHECKS),
     drop_long_namespace_list,
-    // The leader falls back to the totals in `NamespaceTraffic::step`.
+    |report| steps(report).for_each(keep_only_totals),
     |report| report.diagnostics.rollouts.clear(),
 ];
 
@@ -79,8 +79,9 @@ fn steps(report: &mut Report) -> impl Iterator<Item = &mut StepReport> {
 }
 
 fn keep_busiest_stats(report: &mut Report) {
+    let rollouts = &report.diagnostics.rollouts;
     let mut others: Vec<_> =
-        report.inner.namespaces.iter_mut().filter(|(_, traffic)| traffic.step.is_none()).collect();
+        report.inner.namespaces.iter_mut().filter(|(name, _)| !rollouts.contains_key(*name)).collect();
     others.sort_by_key(|(_, traffic)| Reverse(traffic.requests()));
 
     for (name, traffic) in others.into_iter().skip(BUSIEST_NAMESPACES) {
@@ -128,9 +129,24 @@ fn sample_cohorts(report: &mut Report, nth: u8) {
     }
 }
 
+/// Keeps what shows that a canary fails as a whole: its requests, those of the stable version, and their health.
+fn keep_only_totals(step: &mut StepReport) {
+    let mut totals = CohortCounts::default();
+    for counts in &step.cohorts {
+        totals.canary.add(&counts.canary);
+        totals.stable.add(&counts.stable);
+    }
+
+    step.cohorts = vec![totals];
+    step.paths.clear();
+    step.checks.clear();
+    step.pages.clear();
+    step.unchecked.clear();
+}
+
 #[cfg(test)]
 mod tests {
-    use kenger_types::step_report::{CohortCounts, OutcomeDetail};
+    use kenger_types::step_report::OutcomeDetail;
     use kenger_types::{ClusterId, ProcessId, Revision};
 
     use super::*;
@@ -164,6 +180,20 @@ mod tests {
         report.diagnostics.rollouts =
             (0..16).map(|index| (format!("s{index}").parse().unwrap(), step.clone())).collect();
         report
+    }
+
+    #[test]
+    fn very_many_rollouts_keep_their_totals() {
+        let mut report = large_release(5);
+        let mut step = steps(&mut report).next().unwrap().clone();
+        step.paths.truncate(4);
+        report.diagnostics.rollouts =
+            (0..200).map(|index| (format!("s{index}").parse().unwrap(), step.clone())).collect();
+        shrink_to_limit(&mut report);
+
+        assert!(json_bytes(&report) <= REPORT_MAX_BYTES);
+        let requests = steps(&mut report).map(|step| step.cohorts[0].canary.get(Counter::Requests));
+        assert_eq!(requests.collect::<Vec<_>>(), [5 * 123_456; 200]);
     }
 
     #[test]

@@ -354,7 +354,7 @@ fn a_stream_that_outlives_its_step_leaves_no_step_with_more_errors_than_requests
         assert_eq!(client.take(9).await, b"v2");
 
         assert_eq!(canary_counts(&rig).await, Counts::ZERO);
-        let step = rig.registry.report().await.namespaces.pop_first().unwrap().1.step.unwrap();
-        assert_eq!((step.step, step.canary.requests, step.canary.failures), (2, 1, 1));
+        let traffic = rig.registry.report().await.namespaces.pop_first().unwrap().1;
+        assert_eq!((traffic.versions["v2"].requests, traffic.versions["v2"].failures), (1, 1));
     });
 }

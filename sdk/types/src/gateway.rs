@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
 
 use derive_more::Deref;
 use schemars::JsonSchema;
@@ -16,7 +15,6 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::certificate::Fingerprint;
 use crate::latency::Latencies;
-use crate::places::Places;
 use crate::reason::{self, Reason};
 use crate::route::GroupName;
 use crate::step_report::StepReport;
@@ -93,9 +91,6 @@ pub struct NamespaceTraffic {
     /// named the version, or another node had failed before.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub undrawn: BTreeMap<String, VersionTraffic>,
-    /// Present during a rollout.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub step: Option<StepTraffic>,
 }
 
 impl NamespaceTraffic {
@@ -106,52 +101,6 @@ impl NamespaceTraffic {
     }
 }
 
-/// The requests since the present step of a rollout came into force.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct StepTraffic {
-    /// The id of the rollout.
-    pub rollout: Revision,
-    /// The step.
-    pub step: u8,
-    /// Seconds since then.
-    pub seconds: u32,
-    /// The requests to the new version that the split has given to it.
-    pub canary: VersionTraffic,
-    /// The same for the old version.
-    pub stable: VersionTraffic,
-    /// The users that got bad answers from the new version. Only if the split gives each user one version.
-    #[serde(default, skip_serializing_if = "BadUsers::is_empty")]
-    pub canary_users: BadUsers,
-    /// The same for the old version.
-    #[serde(default, skip_serializing_if = "BadUsers::is_empty")]
-    pub stable_users: BadUsers,
-    /// The gateway could not reach the registry, and has stopped the new version by itself because it failed.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_stopped: bool,
-}
-
-/// Users that got bad answers from a version.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct BadUsers {
-    /// They got none, an incomplete one, or one with a status of 500 or more.
-    pub failed: Places,
-    /// They got one too late, see [`VersionTraffic::late`].
-    #[serde(default, skip_serializing_if = "Places::is_empty")]
-    pub late: Places,
-    /// They got one with a status of 400 to 499.
-    pub refused: Places,
-}
-
-impl BadUsers {
-    /// Returns true if there are none.
-    pub fn is_empty(&self) -> bool {
-        self.failed.is_empty() && self.late.is_empty() && self.refused.is_empty()
-    }
-}
-
-/// Gateways of release 0.3 count a response that takes longer as [late](VersionTraffic::late). Later ones have no threshold.
-pub const LATE_AFTER: Duration = Duration::from_secs(5);
-
 /// The requests to the nodes of one version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VersionTraffic {
@@ -159,8 +108,8 @@ pub struct VersionTraffic {
     pub requests: u64,
     /// Requests without a complete response.
     pub failures: u64,
-    /// Requests whose client left before the response, or whose response body timed out; see also [`LATE_AFTER`]. They do not
-    /// count as failures or errors.
+    /// Requests whose client left before the response, or whose response body timed out. They do not count as
+    /// failures or errors.
     #[serde(default)]
     pub late: u64,
     /// Responses with a status of 500 or more.
@@ -312,7 +261,7 @@ pub struct Diagnostics {
     /// At most [`Diagnostics::INEFFECTIVE_CHECKS_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ineffective_checks: Vec<IneffectiveCheck>,
-    /// The outcomes of requests in active rollouts. Only in reports; supersedes [`NamespaceTraffic::step`].
+    /// The outcomes of requests in active rollouts. Only in reports.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub rollouts: BTreeMap<NamespaceName, StepReport>,
     /// The current request rate of each namespace that has requests. `None`: the gateway does not measure it.

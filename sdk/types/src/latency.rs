@@ -62,11 +62,6 @@ impl Latencies {
         self.0.values().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
-    /// Returns the number of durations in this bucket and all longer ones.
-    pub fn count_from(&self, bucket: usize) -> u64 {
-        self.iter().filter(|(it, _)| *it >= bucket).fold(0, |sum, (_, count)| sum.saturating_add(count))
-    }
-
     /// Returns true if there are no durations.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -49,7 +49,6 @@ pub mod name;
 pub mod number;
 pub mod outcome;
 pub mod parse;
-pub mod places;
 pub mod policy;
 pub mod problem;
 pub mod reason;

@@ -307,9 +307,8 @@ impl<'a> Attempts<'a> {
         self.context.record_attempt(backend);
         endpoint.counters[worker].requests.increment();
 
-        let place = self.choice.place().filter(|_| is_drawn);
         let account =
-            Account { destination: Rc::clone(&self.destination), version: *version, worker, is_drawn, place };
+            Account { destination: Rc::clone(&self.destination), version: *version, worker, is_drawn };
         let history = &self.destination.table.history;
         self.is_sampled = is_drawn && history.samples(timer.last_progress(), head);
         let metered = match &table.rollout {
@@ -322,7 +321,7 @@ impl<'a> Attempts<'a> {
         Picked {
             connection,
             outcome: AttemptOutcome::begin(timer.last_progress(), account, metered),
-            mark: table.mark(backend, place),
+            mark: table.mark(backend, self.choice.place().filter(|_| is_drawn)),
             side: side.unwrap_or(Side::New),
             is_shielded: self.shield == Shield::Armed && *side == Some(Side::New),
         }

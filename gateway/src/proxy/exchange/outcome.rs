@@ -24,8 +24,6 @@ pub(super) struct Account {
     pub(super) worker: usize,
     /// The shares of the split have chosen the version.
     pub(super) is_drawn: bool,
-    /// The place of a sticky user. Only leaders of release 0.3 read it.
-    pub(super) place: Option<u16>,
 }
 
 impl Account {
@@ -36,15 +34,6 @@ impl Account {
     /// Returns whether the route expects silence, so that its requests are never late.
     fn is_untimed(&self) -> bool {
         self.destination.timeout == ResponseTimeout::Off
-    }
-
-    fn count_bad(&self, outcome: Outcome) {
-        self.counters().inspect(|counters| counters.count(outcome));
-        if let Some(place) = self.place
-            && let Some(users) = self.destination.table.traffic.bad_users(self.version)
-        {
-            users.insert(place, outcome);
-        }
     }
 }
 
@@ -143,7 +132,7 @@ impl AttemptOutcome {
 
         let Some(outcome) = self.judge(transfer) else { return self.dismiss() };
         if outcome != Outcome::Success {
-            self.account.count_bad(outcome);
+            self.account.counters().inspect(|counters| counters.count(outcome));
         }
         if let Some(metered) = self.metered.take() {
             metered.attempt.finish(outcome, &endpoint.authority);

@@ -95,12 +95,6 @@ impl RoutingSplit {
         Self { split: Arc::clone(split), chooser: Arc::new(Chooser::new(split, canary, release)) }
     }
 
-    /// Returns whether each user with bad answers counts once. Requests that fail together are no evidence against a version:
-    /// all requests of one user, or all that one request of a release has caused.
-    pub(in crate::routing) fn counts_users(&self) -> bool {
-        self.split.sticky.is_some() || self.chooser.release.is_some()
-    }
-
     pub(in crate::routing) fn shares(&self) -> Vec<Share> {
         self.split.shares.iter().map(|(_, share)| share).collect()
     }

@@ -1,15 +1,12 @@
 //! The present step of a rollout as this gateway sees it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kenger_judge::{Analysis, Meter};
-use kenger_types::Reason;
-use kenger_types::gateway::{BadUsers, StepTraffic, VersionTraffic};
 use kenger_types::rollout::Rollout;
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::step_report::StepReport;
-use kenger_types::{ProcessId, ServiceVersion};
+use kenger_types::{ProcessId, Reason};
 use tokio::time::Instant;
 
 use super::active_rollout::ActiveRollout;
@@ -21,8 +18,6 @@ pub(in crate::routing) struct RolloutStep {
     /// The rollout's state and share can change within the step.
     pub(in crate::routing) active: ActiveRollout,
     began: Instant,
-    /// The requests before the step, by version.
-    before: BTreeMap<String, VersionTraffic>,
     analysis: Analysis,
 }
 
@@ -32,7 +27,6 @@ impl RolloutStep {
         rollout: &Arc<Rollout>,
         options: RolloutOptions,
         workers: usize,
-        before: BTreeMap<String, VersionTraffic>,
         last: Option<Self>,
     ) -> Self {
         let (meter, analysis) = match last.filter(|last| last.active.rollout.id == rollout.id) {
@@ -40,7 +34,7 @@ impl RolloutStep {
             None => (Meter::new(rollout.id, rollout.step, workers), Analysis::default()),
         };
         let active = ActiveRollout { rollout: Arc::clone(rollout), options, meter: Arc::new(meter) };
-        Self { active, began: Instant::now(), before, analysis }
+        Self { active, began: Instant::now(), analysis }
     }
 
     /// Returns whether this is the present step of the rollout.
@@ -48,7 +42,7 @@ impl RolloutStep {
         (self.active.rollout.id, self.active.rollout.step) == (rollout.id, rollout.step)
     }
 
-    /// Takes a later state of the same step. The options differ if the earlier ones came from a cache of release 0.3.
+    /// Takes a later state of the same step. The options differ if the earlier ones came from a cache without them.
     pub(in crate::routing) fn update(&mut self, rollout: &Arc<Rollout>, options: RolloutOptions) {
         self.active.rollout = Arc::clone(rollout);
         self.active.options = options;
@@ -62,33 +56,6 @@ impl RolloutStep {
             path.pattern = names.conceal(&path.pattern, &self.active.options.accepted);
         }
         report
-    }
-
-    /// Returns the requests in this step for leaders of release 0.3. `now` has those since the start of the gateway, and `users`
-    /// returns those that got bad responses from a version.
-    pub(in crate::routing) fn traffic(
-        &self,
-        now: &BTreeMap<String, VersionTraffic>,
-        users: impl Fn(&str) -> BadUsers,
-    ) -> StepTraffic {
-        let of = |version: &ServiceVersion| {
-            let now = now.get(version.as_str()).cloned().unwrap_or_default();
-            let mut step =
-                self.before.get(version.as_str()).map_or_else(|| now.clone(), |before| now.since(before));
-            // A stream may have begun in an earlier step and failed in this one.
-            step.requests = step.requests.max(step.failed().saturating_add(step.refusals));
-            step
-        };
-        StepTraffic {
-            rollout: self.active.rollout.id,
-            step: self.active.rollout.step,
-            seconds: self.seconds(),
-            canary: of(&self.active.rollout.to),
-            stable: of(&self.active.rollout.from),
-            canary_users: users(self.active.rollout.to.as_str()),
-            stable_users: users(self.active.rollout.from.as_str()),
-            has_stopped: false,
-        }
     }
 
     /// Judges the canary by this gateway's requests alone. Must be called once a second. Returns how the canary fails, if it does.

@@ -5,12 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use kenger_types::gateway::{BadUsers, NamespaceTraffic, VersionTraffic};
+use kenger_types::gateway::{NamespaceTraffic, VersionTraffic};
 use kenger_types::limits::REPORT_MAX_VERSIONS;
 use kenger_types::outcome::Outcome;
-use kenger_types::places::{PLACE_WORDS, Places};
 
 use crate::counters::{Counter, Latency, Padded};
 
@@ -64,57 +62,9 @@ struct SlotCounters {
     undrawn: TrafficCounters,
 }
 
-/// Places that several threads can add to.
-#[derive(Debug)]
-pub(crate) struct SharedPlaces([AtomicU64; PLACE_WORDS]);
-
-impl Default for SharedPlaces {
-    fn default() -> Self {
-        Self(std::array::from_fn(|_| AtomicU64::new(0)))
-    }
-}
-
-impl SharedPlaces {
-    pub(crate) fn insert(&self, place: u16) {
-        if let Some(word) = self.0.get(usize::from(place / 64)) {
-            word.fetch_or(1 << (place % 64), Ordering::Relaxed);
-        }
-    }
-
-    fn clear(&self) {
-        self.0.iter().for_each(|word| word.store(0, Ordering::Relaxed));
-    }
-
-    fn places(&self) -> Places {
-        Places::new(self.0.iter().map(|word| word.load(Ordering::Relaxed)))
-    }
-}
-
-/// The users that got bad answers from a version in the present step of a rollout.
-#[derive(Debug, Default)]
-pub(crate) struct SharedBadUsers {
-    failed: SharedPlaces,
-    late: SharedPlaces,
-    refused: SharedPlaces,
-}
-
-impl SharedBadUsers {
-    /// Adds the user at this place if the outcome is a bad one.
-    pub(crate) fn insert(&self, place: u16, outcome: Outcome) {
-        match outcome {
-            Outcome::ServerError | Outcome::NoResponse | Outcome::BrokenBody => self.failed.insert(place),
-            Outcome::Abandoned | Outcome::StalledBody => self.late.insert(place),
-            Outcome::ClientError => self.refused.insert(place),
-            _ => {}
-        }
-    }
-}
-
 /// The counters of a namespace.
 #[derive(Debug)]
 pub(crate) struct VersionCounters {
-    /// Allocated by the first rollout, because they take 34 KB.
-    users: OnceLock<Box<[SharedBadUsers]>>,
     pub(in crate::routing) workers: usize,
     /// By worker. A slot has counters once a version has used it.
     slots: [OnceLock<Box<[Padded<SlotCounters>]>>; SLOTS],
@@ -122,7 +72,7 @@ pub(crate) struct VersionCounters {
 
 impl VersionCounters {
     pub(in crate::routing) fn new(workers: usize) -> Self {
-        Self { users: OnceLock::new(), workers, slots: std::array::from_fn(|_| OnceLock::new()) }
+        Self { workers, slots: std::array::from_fn(|_| OnceLock::new()) }
     }
 
     fn use_slot(&self, slot: VersionSlot) {
@@ -134,18 +84,6 @@ impl VersionCounters {
     pub(crate) fn of(&self, slot: VersionSlot, worker: usize, is_drawn: bool) -> Option<&TrafficCounters> {
         let counters = self.slots.get(slot.0)?.get()?.get(worker)?;
         Some(if is_drawn { &counters.drawn } else { &counters.undrawn })
-    }
-
-    pub(crate) fn bad_users(&self, slot: VersionSlot) -> Option<&SharedBadUsers> {
-        self.users.get()?.get(slot.0)
-    }
-
-    /// Forgets the bad answers, because another step of a rollout begins.
-    pub(in crate::routing) fn begin_step(&self) {
-        let users = self.users.get_or_init(|| (0..SLOTS).map(|_| SharedBadUsers::default()).collect());
-        for SharedBadUsers { failed, late, refused } in users {
-            [failed, late, refused].into_iter().for_each(SharedPlaces::clear);
-        }
     }
 
     /// Returns the sums of all workers since the start: of drawn requests, and of others.
@@ -205,17 +143,6 @@ impl VersionSlots {
         slot
     }
 
-    /// Returns the users that got bad answers from a version in this step.
-    pub(in crate::routing) fn bad_users(&self, version: &str, counters: &VersionCounters) -> BadUsers {
-        let is_user = |user: &Option<SlotUser>| user.as_ref().is_some_and(|user| user.version == version);
-        let slot = self.users.iter().position(is_user).map(|index| VersionSlot(index + 1));
-        slot.and_then(|slot| counters.bad_users(slot)).map_or_else(BadUsers::default, |users| BadUsers {
-            failed: users.failed.places(),
-            late: users.late.places(),
-            refused: users.refused.places(),
-        })
-    }
-
     pub(in crate::routing) fn release(&mut self, slot: VersionSlot) {
         let user = slot.0.checked_sub(1).and_then(|index| self.users.get_mut(index));
         if let Some(user) = user.and_then(Option::as_mut) {
@@ -241,7 +168,7 @@ impl VersionSlots {
                 versions.insert(version, of_shares);
             }
         }
-        NamespaceTraffic { versions, undrawn, step: None }
+        NamespaceTraffic { versions, undrawn }
     }
 }
 

@@ -247,11 +247,8 @@ impl ServedNamespace {
             (None, _) => self.step = None,
             (Some(rollout), Some(step)) if step.is_of(rollout) => step.update(rollout, options),
             (Some(rollout), _) => {
-                let counters = &self.table.traffic;
-                let before = self.versions.traffic(counters).versions;
-                counters.begin_step();
-                self.step =
-                    Some(RolloutStep::begin(rollout, options, counters.workers, before, self.step.take()));
+                let workers = self.table.traffic.workers;
+                self.step = Some(RolloutStep::begin(rollout, options, workers, self.step.take()));
             }
         }
     }

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kenger_types::gateway::{
-    BadUsers, DrainingNode, IneffectiveCheck, NamespaceTraffic, NodeUse, StepTraffic,
-};
+use kenger_types::gateway::{DrainingNode, IneffectiveCheck, NamespaceTraffic, NodeUse};
 use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::Rollout;
 use kenger_types::step_report::{StepReport, VersionHealth};
@@ -14,7 +12,6 @@ use super::ServedNamespace;
 use crate::clock::{unix_now, unix_seconds};
 use crate::routing::nodes::endpoint::{Address, Endpoint};
 use crate::routing::tables::target::{NodeHealth, Target};
-use crate::routing::versions::choice::RoutingSplit;
 
 /// Untested paths are watched for this long after a rollout.
 const WATCH_SECONDS: u32 = 3_600;
@@ -57,16 +54,7 @@ impl ServedNamespace {
 
     /// Returns the requests since the start, by the version of the nodes.
     pub(in crate::routing) fn traffic(&self) -> NamespaceTraffic {
-        let traffic = self.versions.traffic(&self.table.traffic);
-        let step = self.step.as_ref().map(|step| {
-            let users = |version: &str| match self.split.as_ref().is_some_and(RoutingSplit::counts_users) {
-                true => self.versions.bad_users(version, &self.table.traffic),
-                false => BadUsers::default(),
-            };
-            let has_stopped = self.local_stop().is_some();
-            StepTraffic { has_stopped, ..step.traffic(&traffic.versions, users) }
-        });
-        NamespaceTraffic { step, ..traffic }
+        self.versions.traffic(&self.table.traffic)
     }
 
     /// Returns the outcomes of the active rollout's requests.

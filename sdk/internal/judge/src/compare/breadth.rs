@@ -33,7 +33,7 @@ pub(crate) fn few_paths(ledger: &Ledger, subject: &Subject, signal: Signal) -> O
         let others = ledger.paths.iter().chain(&ledger.checks).filter(is_other);
         let known =
             others.filter(|(_, it)| successes(&it.reported.stable) + successes(&it.reported.canary) > 0.0);
-        // Gateways of release 0.3 report no paths.
+        // A report that was too large has no paths.
         !accounts.is_empty() && known.count() + ledger.pages_with(PageState::Served).count() >= count
     } else {
         let others = || accounts.iter().filter(is_other).map(|(_, account)| &account.reported.canary);

@@ -6,7 +6,6 @@
 pub(crate) mod burst;
 pub(crate) mod cohort;
 pub(crate) mod ledger;
-pub(crate) mod legacy;
 pub(crate) mod meter;
 pub(crate) mod observation;
 pub(crate) mod rate;

@@ -2,13 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use kenger_types::gateway::StepTraffic;
 use kenger_types::rollout::Rollout;
 use kenger_types::rollout_options::RolloutOptions;
-use kenger_types::step_report::{StepReport, VersionHealth};
+use kenger_types::step_report::StepReport;
 use kenger_types::{NamespaceName, NodeId, ProcessId};
-
-use super::legacy;
 
 #[derive(Debug, Clone)]
 pub struct OnlineNode {
@@ -22,10 +19,6 @@ pub struct OnlineNode {
 #[derive(Debug, Default)]
 pub struct StepReports {
     pub steps: Vec<(ProcessId, StepReport)>,
-    /// From gateways of release 0.3.
-    pub legacy_steps: Vec<(ProcessId, StepTraffic)>,
-    /// The nodes that one of those gateways finds unhealthy.
-    pub legacy_problems: BTreeMap<NodeId, String>,
     /// The number of gateways that find a node unhealthy.
     pub unhealthy: BTreeMap<NodeId, u32>,
     /// Gateways that have reported in the last seconds.
@@ -54,16 +47,9 @@ pub struct Observation<'a> {
 }
 
 impl Observation<'_> {
-    /// Removes and returns the reports about the current step, from gateways of all releases.
+    /// Removes and returns the reports about the current step.
     pub(crate) fn take_steps(&mut self) -> Vec<(ProcessId, StepReport)> {
         let mut steps = std::mem::take(&mut self.reports.steps);
-        for (process, traffic) in &self.reports.legacy_steps {
-            let mut report = legacy::translate(traffic);
-            report.canary_health = self.legacy_health(&self.canary);
-            report.stable_health = self.legacy_health(&self.stable);
-            steps.push((*process, report));
-        }
-
         steps.retain(|(_, report)| is_current(report, self.rollout));
         steps
     }
@@ -77,12 +63,6 @@ impl Observation<'_> {
     /// Returns whether at least half of the nodes are unhealthy.
     pub(crate) fn is_ailing(&self, nodes: &[OnlineNode]) -> bool {
         2 * self.healthy(nodes).count() <= nodes.len()
-    }
-
-    fn legacy_health(&self, nodes: &[OnlineNode]) -> VersionHealth {
-        let problems = || nodes.iter().filter_map(|node| self.reports.legacy_problems.get(&node.id));
-        let healthy = nodes.len() - problems().count();
-        VersionHealth::new(u32::try_from(healthy).unwrap_or(u32::MAX), problems().next().cloned())
     }
 }
 
