@@ -16,12 +16,10 @@ use futures_util::future::BoxFuture;
 use kenger_state::audit::{AuditEvent, Retention};
 use kenger_state::{Actor, Command, NodeRecord, Schema, State};
 use kenger_types::api::NodeAddress;
-use kenger_types::cluster::{ClusterDetails, ClusterStatus, MemberAddress, MemberProgress, MemberStep};
+use kenger_types::cluster::{ClusterStatus, MemberAddress, MemberProgress, MemberStep};
 use kenger_types::problem::Problem;
 use kenger_types::reason::code;
-use kenger_types::{
-    ClusterId, Extended, MemberId, NamespaceName, NodeId, Revision, ServiceVersion, Timestamp,
-};
+use kenger_types::{ClusterId, MemberId, NamespaceName, NodeId, Revision, ServiceVersion, Timestamp};
 use tokio::sync::{OnceCell, watch};
 
 use crate::backup::Seed;
@@ -391,9 +389,9 @@ impl Member {
     }
 
     /// Returns the status of the cluster. Asks the other members for theirs.
-    pub async fn cluster_status(&self) -> Extended<ClusterStatus, ClusterDetails> {
+    pub async fn cluster_status(&self) -> ClusterStatus {
         let mut status = self.diagnose().await.status;
-        self.parts().reporter.add_clock_warnings(&mut status.inner.members);
+        self.parts().reporter.add_clock_warnings(&mut status.members);
         status
     }
 

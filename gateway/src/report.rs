@@ -80,10 +80,8 @@ impl Reporter {
                 // Not earlier: by then, the requests of earlier revisions are counted.
                 draining = self.router.draining();
                 seq += 1;
-                let sent = self
-                    .client
-                    .report_gateway_with_diagnostics(&self.report(seq, cluster_id, revision, &draining))
-                    .await;
+                let sent =
+                    self.client.report_gateway(&self.report(seq, cluster_id, revision, &draining)).await;
                 if sent.is_ok() {
                     self.feed.set_report_taken();
                 }
@@ -118,7 +116,8 @@ impl Reporter {
     /// unless `shutdown` asks the process to exit.
     pub(crate) async fn stopped(&self, shutdown: impl Future<Output = ()> + Clone) {
         let Some((cluster_id, revision)) = self.router.position() else { return };
-        let last = GatewayReport { stopped: true, ..self.report(u64::MAX, cluster_id, revision, &[]).inner };
+        let last =
+            GatewayReport { stopped: true, ..self.report(u64::MAX, cluster_id, revision, &[]).inner }.into();
         let send = async {
             while self.client.report_gateway(&last).await.is_err_and(|error| error.is_retryable()) {
                 if timeout(LAST_REPORT_PAUSE, shutdown.clone()).await.is_ok() {

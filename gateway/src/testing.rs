@@ -1,5 +1,6 @@
 //! Test data for the unit tests of several modules.
 
+use kenger_testkit::with;
 use kenger_types::feed::{Change, ChangeEvent, NodeCause, SnapshotEvent};
 use kenger_types::rollout::{Evidence, Rollout, RolloutSettings, RolloutState, Steps};
 use kenger_types::{ClusterId, Namespace, NamespaceId, Node, NodeId, Revision, Share, Timestamp};
@@ -17,12 +18,12 @@ pub(crate) fn node(ns: &str, port: u16, weight: u16) -> Node {
     let weight = i64::from(weight).try_into().unwrap();
     let (id, port) = (NodeId(port.into()), i64::from(port).try_into().unwrap());
     let (ns, host) = (ns.parse().unwrap(), "127.0.0.1".parse().unwrap());
-    Node {
-        weight,
-        registered_weight: weight,
-        updated_at: Timestamp::from_unix_ms(2_000),
-        ..Node::new(id, ns, host, port, Timestamp::from_unix_ms(1_000), Revision(1))
-    }
+    with!(
+        Node::new(id, ns, host, port, Timestamp::from_unix_ms(1_000), Revision(1)),
+        weight = weight,
+        registered_weight = weight,
+        updated_at = Timestamp::from_unix_ms(2_000)
+    )
 }
 
 /// Returns a snapshot of [`CLUSTER`].

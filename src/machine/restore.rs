@@ -135,10 +135,10 @@ async fn cluster_of_gateway(layout: &Layout) -> Option<ClusterId> {
 /// Until they expire, the backup's nodes would count as serving, and another application could get their ports and requests.
 async fn delete_lost_nodes(layout: &Layout, admin: &Client) -> Result<()> {
     let own = [CLOSED, network::address(layout)];
-    for node in admin.nodes_extended(&NodeQuery::default()).await?.data {
+    for node in admin.nodes(&NodeQuery::default()).await?.data {
         if let Some(address) = node.host.address().filter(|address| own.contains(address))
             && AUTO_PORTS.contains(&node.port.get())
-            && !node.extension.is_static
+            && !node.is_static
             && kenger_net::connect_to((address, node.port.get()).into()).await.is_err()
         {
             admin.delete_node(&NodeDelete { id: Some(node.id), ..NodeDelete::default() }).await?;

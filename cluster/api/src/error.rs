@@ -9,9 +9,9 @@ use axum::response::{IntoResponse, Response};
 use derive_more::Display;
 use kenger_cluster::state::Rejection;
 use kenger_cluster::{MembershipError, ProposeError, ReadError};
-use kenger_types::error::{ErrorDetails, term};
+use kenger_types::error::term;
 use kenger_types::reason::{self, Reason};
-use kenger_types::{ApiError, ErrorCode, Extended};
+use kenger_types::{ApiError, ErrorCode};
 
 const RETRY_AFTER_SECONDS: &str = "1";
 
@@ -20,7 +20,6 @@ const RETRY_AFTER_SECONDS: &str = "1";
 #[display("{error}")]
 pub(crate) struct HttpError {
     error: ApiError,
-    coded_message: Option<Box<Reason>>,
     extra: ExtraHeader,
 }
 
@@ -44,8 +43,9 @@ impl HttpError {
 
     /// Reports an error that programs must tell from others with the same [`ErrorCode`].
     pub(crate) fn coded(error: ErrorCode, reason: Reason) -> Self {
-        let plain = Self::new(error, reason.text());
-        Self { coded_message: Some(Box::new(reason)), ..plain }
+        let mut error = ApiError::new(error, reason.text());
+        error.coded_message = Some(Box::new(reason));
+        error.into()
     }
 
     /// Reports an invalid field, parameter or header. `field` is empty if the body as a whole is invalid.
@@ -85,12 +85,12 @@ impl HttpError {
 
     /// Returns the message with its code, if it has one.
     pub(crate) fn reason(&self) -> Reason {
-        self.coded_message.as_deref().cloned().unwrap_or_else(|| reason::verbatim(&self.error.message))
+        self.error.coded_message.as_deref().cloned().unwrap_or_else(|| reason::verbatim(&self.error.message))
     }
 
     /// Returns the name of the token, if it has expired or was revoked.
     pub(crate) fn ended_token_name(&self) -> Option<&str> {
-        let reason = self.coded_message.as_ref().filter(|_| self.is_invalid_token())?;
+        let reason = self.error.coded_message.as_ref().filter(|_| self.is_invalid_token())?;
         Some(reason.argument("name")?.text())
     }
 
@@ -116,7 +116,7 @@ impl HttpError {
 
 impl From<ApiError> for HttpError {
     fn from(error: ApiError) -> Self {
-        Self { error, coded_message: None, extra: ExtraHeader::None }
+        Self { error, extra: ExtraHeader::None }
     }
 }
 
@@ -191,10 +191,7 @@ impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
         let code = self.error.error;
         let status = StatusCode::from_u16(code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let mut body = Extended::<_, ErrorDetails>::from(self.error);
-        body.extension.coded_message = self.coded_message.map(|reason| *reason);
-
-        let mut response = (status, Json(body)).into_response();
+        let mut response = (status, Json(self.error)).into_response();
         if code.is_retryable() {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER_SECONDS));
         }

@@ -187,7 +187,9 @@ fn over_quota(field: &str, what: &str) -> HttpError {
 }
 
 fn denied(field: &str, message: String) -> HttpError {
-    ApiError { field: Some(field.to_owned()), ..ApiError::new(ErrorCode::PermissionDenied, message) }.into()
+    let mut error = ApiError::new(ErrorCode::PermissionDenied, message);
+    error.field = Some(field.to_owned());
+    error.into()
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ pub(crate) fn members(viewer: &Viewer, figures: &Figures) -> Markup {
     html! {
         h2 { (language.of("Members", "成员")) }
         (table(columns, status.members.iter().map(|member| member_row(viewer, status, member))))
-        @if let Some(count) = status.extension.failure_tolerance.filter(|_| status.extension.commits == Some(true)) {
+        @if let Some(count) = status.failure_tolerance.filter(|_| status.commits == Some(true)) {
             p { small { (say!(language, "Further members that may fail: {count}.", "还可容忍 {count} 个成员故障。")) } }
         }
     }

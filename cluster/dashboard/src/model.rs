@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kenger_types::Reason;
 use kenger_types::api::{RolloutDetails, RolloutNow};
 use kenger_types::certificate::CertificateList;
-use kenger_types::cluster::{ClusterDetails, ClusterStatus};
+use kenger_types::cluster::ClusterStatus;
 use kenger_types::config::ValueType;
 use kenger_types::feed::Change;
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
@@ -102,7 +102,7 @@ pub(crate) fn example_rollout(state: RolloutState) -> Rollout {
 #[derive(Debug, Clone, Default)]
 pub struct Figures {
     /// `None` for a moment after the start of the member.
-    pub cluster: Option<Arc<Extended<ClusterStatus, ClusterDetails>>>,
+    pub cluster: Option<Arc<ClusterStatus>>,
     pub gateways: Arc<Vec<WithDiagnostics<Gateway>>>,
     /// Otherwise the leader has not responded, and `gateways` is its last list.
     pub are_gateways_current: bool,
@@ -389,18 +389,9 @@ mod tests {
         let mut traffic = NamespaceTraffic::default();
         traffic.versions.entry("v1".to_owned()).or_default().requests = 100;
 
-        WithDiagnostics::from(Gateway {
-            name: namespace.parse().unwrap(),
-            status,
-            revision: Revision(1),
-            lag: 0,
-            namespaces: BTreeMap::from([(namespace.parse().unwrap(), traffic)]),
-            requests_per_second: None,
-            uptime_seconds: None,
-            version: None,
-            heard_ms_ago: 0,
-            nodes: Vec::new(),
-        })
+        let mut gateway = Gateway::new(namespace.parse().unwrap(), status, Revision(1));
+        gateway.namespaces.insert(namespace.parse().unwrap(), traffic);
+        gateway.into()
     }
 
     #[test]

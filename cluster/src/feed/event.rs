@@ -1,11 +1,12 @@
 //! Events of the feed.
 
+use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
 use kenger_state::{Applied, ConfigEffect, ResourceEffect, State};
-use kenger_types::feed::{Change, FeedExtension, NamespaceExtension};
-use kenger_types::{Node, Revision, Split};
+use kenger_types::feed::{self, Change, NamespaceExtension, NamespaceExtensions};
+use kenger_types::{Node, NodeId, Revision, Split};
 
 use super::filter::FeedFilter;
 
@@ -23,8 +24,10 @@ pub struct FeedEvent {
     pub config: Option<ConfigEffect>,
     /// Only those of public kinds.
     pub resources: Vec<ResourceEffect>,
-    /// Completes the namespaces and nodes in `changes`.
-    pub extension: FeedExtension,
+    /// Completes the namespaces in `changes`.
+    pub namespace_extensions: NamespaceExtensions,
+    /// Those of the nodes in `changes` that are static.
+    pub static_nodes: BTreeSet<NodeId>,
     encoded: OnceLock<Bytes>,
 }
 
@@ -35,7 +38,8 @@ impl FeedEvent {
             changes,
             config,
             resources: Vec::new(),
-            extension: FeedExtension::default(),
+            namespace_extensions: NamespaceExtensions::new(),
+            static_nodes: BTreeSet::new(),
             encoded: OnceLock::new(),
         }
     }
@@ -49,15 +53,16 @@ impl FeedEvent {
             Change::NamespacePut { namespace } => state.namespace_by_id(namespace.id),
             _ => None,
         });
-        let mut extension: FeedExtension =
-            changed.map(|namespace| (namespace.name.clone(), namespace.extension())).collect();
+        let namespace_extensions = feed::namespace_extensions(
+            changed.map(|namespace| (namespace.name.clone(), namespace.extension())),
+        );
 
         let put = changes.iter().filter_map(|change| match change {
             Change::NodePut { node, .. } => state.node_by_id(node.id),
             _ => None,
         });
-        extension.static_nodes = put.filter(|node| node.is_static).map(|node| node.id).collect();
-        Self { resources, extension, ..Self::new(revision, changes, config) }
+        let static_nodes = put.filter(|node| node.is_static).map(|node| node.id).collect();
+        Self { resources, namespace_extensions, static_nodes, ..Self::new(revision, changes, config) }
     }
 
     /// Returns the encoded event. The first call encodes it with `encode`; all subscribers that want all of its
@@ -87,7 +92,7 @@ impl FeedEvent {
     pub(super) fn estimated_bytes(&self) -> usize {
         let json = self.config.as_ref().map(|effect| effect.record().value.json());
         let config = json.map_or(0, |json| ENCODED_CHANGE_BYTES + 2 * json.len());
-        let extensions: usize = self.extension.namespace_extensions.values().map(extension_bytes).sum();
+        let extensions: usize = self.namespace_extensions.values().map(extension_bytes).sum();
         let resources: usize = self.resources.iter().map(resource_bytes).sum();
         let changes: usize = self.changes.iter().map(estimated_bytes_of).sum();
         size_of::<Self>() + config + extensions + resources + changes

@@ -150,30 +150,29 @@ impl Known {
             Source::Reports { last, rate } => Some((last, rate)),
             Source::Notes { .. } | Source::Leader { .. } | Source::Foreign(_) => None,
         };
-        Gateway {
-            name: name.clone(),
-            status: match &self.source {
+        let mut gateway = Gateway::new(
+            name.clone(),
+            match &self.source {
                 _ if self.is_silent(now) || self.rejected.is_some() => GatewayStatus::Silent,
                 Source::Foreign(_) => GatewayStatus::Silent,
                 Source::Notes { .. } => GatewayStatus::Unable,
                 Source::Reports { .. } | Source::Leader { .. } => GatewayStatus::Reporting,
             },
-            revision: self.revision,
-            lag: newest.0.saturating_sub(self.revision.0),
-            namespaces: match report {
-                Some((last, _)) => last.namespaces.clone(),
-                None => {
-                    self.namespaces.iter().map(|name| (name.clone(), NamespaceTraffic::default())).collect()
-                }
-            },
-            requests_per_second: report
-                .and_then(|(last, rate)| rate.per_second(self.heard_at, requests(last))),
-            uptime_seconds: report
-                .map(|(last, _)| last.uptime_ms.saturating_add(millis(now - self.heard_at)) / 1_000),
-            version: report.map(|(last, _)| last.version.clone()),
-            heard_ms_ago: millis(now - self.heard_at),
-            nodes: report.map(|(last, _)| last.nodes.clone()).unwrap_or_default(),
-        }
+            self.revision,
+        );
+        gateway.lag = newest.0.saturating_sub(self.revision.0);
+        gateway.namespaces = match report {
+            Some((last, _)) => last.namespaces.clone(),
+            None => self.namespaces.iter().map(|name| (name.clone(), NamespaceTraffic::default())).collect(),
+        };
+        gateway.requests_per_second =
+            report.and_then(|(last, rate)| rate.per_second(self.heard_at, requests(last)));
+        gateway.uptime_seconds =
+            report.map(|(last, _)| last.uptime_ms.saturating_add(millis(now - self.heard_at)) / 1_000);
+        gateway.version = report.map(|(last, _)| last.version.clone());
+        gateway.heard_ms_ago = millis(now - self.heard_at);
+        gateway.nodes = report.map(|(last, _)| last.nodes.clone()).unwrap_or_default();
+        gateway
     }
 
     /// Returns the reason why this gateway does not meet the condition, or `None` if it does.

@@ -47,7 +47,7 @@ impl Admission for PeerAdmission {
         Box::pin(async move {
             match request {
                 JoinRequest::Describe => {
-                    let status = self.0.reporter.cluster().await.inner;
+                    let status = self.0.reporter.cluster().await;
                     JoinResponse::Described(ClusterOutline::new(status))
                 }
                 JoinRequest::ChangeMembers(change) => JoinResponse::MembersChanged(

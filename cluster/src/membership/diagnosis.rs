@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kenger_types::cluster::{ClusterDetails, ClusterStatus, MemberStatus, Outage};
+use kenger_types::MemberId;
+use kenger_types::cluster::{ClusterStatus, MemberStatus, Outage};
 use kenger_types::problem::{Problem, Subject};
 use kenger_types::reason::{self, Reason, code};
-use kenger_types::{Extended, MemberId};
 
 use super::first_start::FirstStart;
 use crate::health::{Members, View};
@@ -16,13 +16,13 @@ use crate::peer::LinkFault;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Diagnosis {
-    pub status: Extended<ClusterStatus, ClusterDetails>,
+    pub status: ClusterStatus,
     pub problems: Vec<Problem>,
 }
 
 /// What a member has learned by asking all others.
 pub(super) struct Survey {
-    pub(super) status: Extended<ClusterStatus, ClusterDetails>,
+    pub(super) status: ClusterStatus,
     pub(super) view: View,
     pub(super) leaderless_for: Duration,
     /// Why members have sent no report. Unlike the view, it is also known during an upgrade and before the first start.
@@ -92,10 +92,10 @@ impl Survey {
         };
 
         // Followers still hear a leader that has lost its majority.
-        let Extended { inner: status, extension: details } = &mut self.status;
+        let status = &mut self.status;
         status.leader_id = status.leader_id.filter(|_| commits || self.view.is_majority(&running));
-        details.commits = Some(commits);
-        details.failure_tolerance = Some(surplus.unwrap_or(0) as u64);
+        status.commits = Some(commits);
+        status.failure_tolerance = Some(surplus.unwrap_or(0) as u64);
         Diagnosis { status: self.status, problems: first.into_iter().chain(faults).chain(warnings).collect() }
     }
 

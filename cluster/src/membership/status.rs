@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kenger_mutant::{self as mutant, Mutant};
-use kenger_types::cluster::{ClusterDetails, ClusterStatus, DiskStatus, MemberRole, MemberStatus};
-use kenger_types::{Extended, MemberId, Revision};
+use kenger_types::cluster::{ClusterStatus, DiskStatus, MemberRole, MemberStatus};
+use kenger_types::{MemberId, Revision};
 use openraft::ServerState;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -172,7 +172,7 @@ impl StatusReporter {
         let (mut status, first_start, _) =
             tokio::join!(self.cluster(), self.first_start(), self.health.fresh_view(self.report_timeout()));
         if self.obstacles.is_outside() && first_start.as_ref().and_then(FirstStart::problem).is_none() {
-            keep_only_own(&mut status.inner);
+            keep_only_own(&mut status);
         }
 
         // The reports may have taken longer than the vitals.
@@ -212,7 +212,7 @@ impl StatusReporter {
     }
 
     /// Reports the status of all members. Those without an answer in time are `Unreachable`.
-    pub(crate) async fn cluster(&self) -> Extended<ClusterStatus, ClusterDetails> {
+    pub(crate) async fn cluster(&self) -> ClusterStatus {
         let listed = self.listed(&self.leader.observer.metrics());
         let disk_bytes = self.directory_size.bytes().await;
         let mut reports = join_all(listed.iter().map(|(id, listed)| self.ask(*id, listed))).await;
@@ -231,8 +231,7 @@ impl StatusReporter {
             })
             .find_map(|(_, report)| report.as_ref().ok());
         let leader_applied = leader_report.map(|report| report.applied_index);
-        let mut details = ClusterDetails::default();
-        details.leader_seconds = leader_report.and_then(|report| report.leader_seconds);
+        let leader_seconds = leader_report.and_then(|report| report.leader_seconds);
 
         let trust: Vec<_> = reports.iter().map(|report| report.as_ref().ok()?.trust).collect();
         let mut members: Vec<_> = listed
@@ -244,16 +243,13 @@ impl StatusReporter {
         if let Some(own) = members.iter_mut().find(|member| member.id == self.identity.member()) {
             own.problem = self.obstacles.instructions();
         }
-        let status = ClusterStatus {
-            cluster_id: self.identity.cluster(),
-            member_id: self.identity.member(),
-            leader_id: self.leader.observer.leadership_of(&metrics).leader.map(|leader| leader.id),
-            term: metrics.current_term.0,
-            revision: self.revision(),
-            replaces: self.state.load().replaced_clusters().to_vec(),
-            members,
-        };
-        Extended { inner: status, extension: details }
+        let mut status =
+            ClusterStatus::new(self.identity.member(), metrics.current_term.0, self.revision(), members);
+        status.cluster_id = self.identity.cluster();
+        status.leader_id = self.leader.observer.leadership_of(&metrics).leader.map(|leader| leader.id);
+        status.replaces = self.state.load().replaced_clusters().to_vec();
+        status.leader_seconds = leader_seconds;
+        status
     }
 
     fn add_warnings(&self, members: &mut [MemberStatus], trust: &[Option<TrustReport>]) {
@@ -412,23 +408,23 @@ fn member_status(
     let lag = leader_applied
         .zip(report.as_ref())
         .map(|(leader, report)| leader.saturating_sub(report.applied_index));
-    MemberStatus {
+    let mut status = MemberStatus::new(
         id,
-        role: report.as_ref().map_or(MemberRole::Unreachable, |report| report.role),
+        report.as_ref().map_or(MemberRole::Unreachable, |report| report.role),
         voter,
         api,
         peer,
-        term: report.as_ref().map(|report| report.term),
-        last_log_index: report.as_ref().map(|report| report.last_log_index),
-        applied_index: report.as_ref().map(|report| report.applied_index),
-        lag,
-        revision: report.as_ref().map(|report| report.revision),
-        disk_bytes: report.as_ref().map(|report| report.disk_bytes),
-        uptime_seconds: report.as_ref().map(|report| report.uptime_seconds),
-        digest: report.as_ref().and_then(|report| report.digest),
-        disk: report.as_ref().and_then(|report| report.disk),
-        warning: None,
-        version: report.map(|report| report.version),
-        problem,
-    }
+    );
+    status.term = report.as_ref().map(|report| report.term);
+    status.last_log_index = report.as_ref().map(|report| report.last_log_index);
+    status.applied_index = report.as_ref().map(|report| report.applied_index);
+    status.lag = lag;
+    status.revision = report.as_ref().map(|report| report.revision);
+    status.disk_bytes = report.as_ref().map(|report| report.disk_bytes);
+    status.uptime_seconds = report.as_ref().map(|report| report.uptime_seconds);
+    status.digest = report.as_ref().and_then(|report| report.digest);
+    status.disk = report.as_ref().and_then(|report| report.disk);
+    status.version = report.map(|report| report.version);
+    status.problem = problem;
+    status
 }

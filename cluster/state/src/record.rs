@@ -15,8 +15,8 @@ use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::split::OTHER_VERSIONS;
 use kenger_types::{
     ConfigId, ConfigKey, Description, HealthPath, Host, Metadata, Namespace, NamespaceId, NamespaceName,
-    Node, NodeExtension, NodeId, NodeStatus, Port, Revision, ServiceVersion, Share, Split, Timestamp,
-    TtlSeconds, Weight, Zone,
+    Node, NodeId, NodeStatus, Port, Revision, ServiceVersion, Share, Split, Timestamp, TtlSeconds, Weight,
+    Zone,
 };
 use serde::{Deserialize, Serialize};
 
@@ -74,19 +74,18 @@ impl NamespaceRecord {
 
     /// Returns the namespace as clients see it, without node counts.
     pub fn view(&self) -> Namespace {
-        Namespace {
-            id: self.id,
-            name: self.name.clone(),
-            description: self.description.clone(),
-            health_path: self.health_path.clone(),
-            created_at: Timestamp::from_unix_ms(self.created_at_ms),
-            updated_at: Timestamp::from_unix_ms(self.updated_at_ms),
-            mod_revision: self.mod_revision,
-            split: self.split.clone(),
-            rollout: self.rollouts.last().cloned(),
-            node_count: None,
-            online_count: None,
-        }
+        let mut namespace = Namespace::new(
+            self.id,
+            self.name.clone(),
+            Timestamp::from_unix_ms(self.created_at_ms),
+            self.mod_revision,
+        );
+        namespace.description = self.description.clone();
+        namespace.health_path = self.health_path.clone();
+        namespace.updated_at = Timestamp::from_unix_ms(self.updated_at_ms);
+        namespace.split = self.split.clone();
+        namespace.rollout = self.rollouts.last().cloned();
+        namespace
     }
 
     /// Returns the properties that [`NamespaceRecord::view`] has no fields for.
@@ -244,41 +243,33 @@ impl NodeRecord {
     pub(crate) fn differs_for_clients(&self, before: &Self) -> bool {
         self.weight_override != before.weight_override
             || self.view() != before.view()
-            || self.extension() != before.extension()
+            || self.is_static != before.is_static
+            || self.declared.is_not_serving != before.declared.is_not_serving
             || self.declared != before.declared
             || self.is_draining != before.is_draining
     }
 
-    /// Returns the node as clients see it, without `last_heartbeat`, which only the leader knows.
+    /// Returns the node as the feed has it: without `held`, `last_heartbeat`, `is_static` and `not_serving`.
     pub fn view(&self) -> Node {
-        Node {
-            id: self.id,
-            ns: self.ns.clone(),
-            host: self.host.clone(),
-            port: self.port,
-            weight: self.weight(),
-            registered_weight: self.registered_weight,
-            // Gateways fall back to a draining node, but must not to one that is not serving.
-            draining_weight: (self.is_draining && !self.declared.is_not_serving).then(|| self.own_weight()),
-            health_path: self.health_path.clone(),
-            status: self.status,
-            metadata: self.metadata.clone(),
-            held: false,
-            ttl_seconds: self.ttl_seconds,
-            zone: self.zone.clone(),
-            last_heartbeat: None,
-            created_at: Timestamp::from_unix_ms(self.created_at_ms),
-            updated_at: Timestamp::from_unix_ms(self.updated_at_ms),
-            mod_revision: self.mod_revision,
-        }
-    }
-
-    /// Returns the properties that [`NodeRecord::view`] has no fields for.
-    pub fn extension(&self) -> NodeExtension {
-        let mut extension = NodeExtension::default();
-        extension.is_static = self.is_static;
-        extension.not_serving = self.declared.is_not_serving;
-        extension
+        let mut node = Node::new(
+            self.id,
+            self.ns.clone(),
+            self.host.clone(),
+            self.port,
+            Timestamp::from_unix_ms(self.created_at_ms),
+            self.mod_revision,
+        );
+        node.weight = self.weight();
+        node.registered_weight = self.registered_weight;
+        // Gateways fall back to a draining node, but must not to one that is not serving.
+        node.draining_weight = (self.is_draining && !self.declared.is_not_serving).then(|| self.own_weight());
+        node.health_path = self.health_path.clone();
+        node.status = self.status;
+        node.metadata = self.metadata.clone();
+        node.ttl_seconds = self.ttl_seconds;
+        node.zone = self.zone.clone();
+        node.updated_at = Timestamp::from_unix_ms(self.updated_at_ms);
+        node
     }
 }
 
@@ -310,15 +301,16 @@ impl ConfigRecord {
 
     /// Returns the entry as clients see it.
     pub fn view(&self) -> ConfigEntry {
-        ConfigEntry {
-            id: self.id,
-            key: self.key.clone(),
-            value: self.value.value(),
-            value_type: self.value.value_type(),
-            description: self.description.clone(),
-            created_at: Timestamp::from_unix_ms(self.created_at_ms),
-            updated_at: Timestamp::from_unix_ms(self.updated_at_ms),
-            mod_revision: self.mod_revision,
-        }
+        let mut entry = ConfigEntry::new(
+            self.id,
+            self.key.clone(),
+            self.value.value(),
+            self.value.value_type(),
+            Timestamp::from_unix_ms(self.created_at_ms),
+            self.mod_revision,
+        );
+        entry.description = self.description.clone();
+        entry.updated_at = Timestamp::from_unix_ms(self.updated_at_ms);
+        entry
     }
 }

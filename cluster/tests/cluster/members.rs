@@ -203,7 +203,7 @@ async fn a_member_is_added_although_its_list_names_a_silent_address() {
 
     let change = MemberChange::Add { id: MemberId(2), peer: "new-2:1".to_owned(), learner: false };
     change_members(cluster.member(1), &change).await;
-    let members = cluster.member(1).cluster_status().await.inner.members;
+    let members = cluster.member(1).cluster_status().await.members;
     assert_eq!(members.iter().filter(|member| member.voter).count(), 2, "{members:?}");
     cluster.stop_all().await;
 }
@@ -212,7 +212,7 @@ async fn a_member_is_added_although_its_list_names_a_silent_address() {
 async fn are_at(by: &Member, addresses: &[&str]) {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let members = by.cluster_status().await.inner.members;
+        let members = by.cluster_status().await.members;
         let found: Vec<_> = members.iter().map(|member| member.peer.as_str()).collect();
         if found == addresses {
             return;

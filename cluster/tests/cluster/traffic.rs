@@ -191,7 +191,7 @@ async fn a_restarted_follower_knows_how_long_the_leader_has_led() {
     let mut cluster = Cluster::steady().await;
     let leader = cluster.agreed().await;
     let follower = 1 + leader % 3;
-    let led_for = async |member: &Member| member.cluster_status().await.extension.leader_seconds;
+    let led_for = async |member: &Member| member.cluster_status().await.leader_seconds;
     let poller = || Poller::new(PATIENCE);
     poller().until("it has led for a while", async || led_for(cluster.member(leader)).await >= Some(2)).await;
 

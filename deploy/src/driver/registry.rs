@@ -158,7 +158,7 @@ impl Registry {
     pub(crate) async fn rollouts(&self) -> Result<Vec<Rollout>> {
         let history =
             self.client.rollouts(Some(&self.namespace), Consistency::Linearizable).await?.data.pop();
-        Ok(history.map(|history| history.rollouts).unwrap_or_default())
+        Ok(history.map(|history| history.inner.rollouts).unwrap_or_default())
     }
 
     pub(crate) async fn active_rollout(&self) -> Result<Option<Rollout>> {
@@ -175,8 +175,7 @@ impl Registry {
     }
 
     async fn details(&self) -> Result<RolloutDetails> {
-        let mut listed =
-            self.client.rollouts_with_details(Some(&self.namespace), Consistency::Linearizable).await?;
+        let mut listed = self.client.rollouts(Some(&self.namespace), Consistency::Linearizable).await?;
         Ok(listed.data.pop().map(|listed| listed.extension).unwrap_or_default())
     }
 
@@ -404,7 +403,7 @@ impl Registry {
 
     /// The leader or another machine may have started the same rollout.
     async fn start_or_join(&self, request: &RolloutRequest) -> Result<Revision> {
-        match self.client.start_rollout_with_options(request).await {
+        match self.client.start_rollout(request).await {
             Ok(rollout) => Ok(rollout.id),
             Err(error) => {
                 let same = self.active_rollout().await?.filter(|active| active.to == request.to);

@@ -107,7 +107,7 @@ impl Machine {
             let mut request = RolloutRequest::new(self.registry.namespace.clone(), version.clone());
             request.manual = Some(true);
             request.again = true;
-            let _ = self.registry.client.start_rollout_with_options(&request).await;
+            let _ = self.registry.client.start_rollout(&request).await;
         }
 
         let steps = RefCell::default();

@@ -117,7 +117,7 @@ pub(crate) async fn promote(registry: &Registry, id: Revision, patience: Duratio
             _ => {
                 registry
                     .client
-                    .promote_rollout_from(&RolloutPromote::new(registry.namespace.clone(), &rollout))
+                    .promote_rollout(&RolloutPromote::new(registry.namespace.clone(), &rollout))
                     .await?;
             }
         }

@@ -112,7 +112,7 @@ pub(crate) async fn serves_assets(
     version: &str,
 ) -> Result<bool, Error> {
     let history = client.rollouts(Some(namespace), Consistency::Linearizable).await?.data.pop();
-    let last = history.and_then(|history| history.rollouts.into_iter().next());
+    let last = history.and_then(|history| history.inner.rollouts.into_iter().next());
     let Some(last) = last.filter(|last| has_just_replaced(last, version, env::unix_ms())) else {
         return Ok(false);
     };

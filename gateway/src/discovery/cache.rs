@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_types::feed::{FeedExtension, SnapshotEvent};
-use kenger_types::{Extended, Timestamp};
+use kenger_types::Timestamp;
+use kenger_types::feed::SnapshotEvent;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -33,7 +33,7 @@ pub(crate) struct Cached {
     pub(crate) saved_at: Timestamp,
     #[serde(flatten)]
     pub(crate) scope: CacheScope,
-    pub(crate) snapshot: Extended<SnapshotEvent, FeedExtension>,
+    pub(crate) snapshot: SnapshotEvent,
     /// The release that wrote the snapshot; empty before 0.4. Another release may have dropped extensions that it does not know.
     #[serde(default)]
     pub(crate) release: String,
@@ -130,7 +130,7 @@ mod tests {
     use crate::testing::{node, snapshot};
 
     fn cached() -> Cached {
-        let snapshot = snapshot(10, &["demo"], vec![node("demo", 1, 100)]).into();
+        let snapshot = snapshot(10, &["demo"], vec![node("demo", 1, 100)]);
         Cached {
             saved_at: Timestamp::from_unix_ms(1_234),
             release: String::new(),

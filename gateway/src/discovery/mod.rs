@@ -16,11 +16,11 @@ use std::time::Duration;
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_sdk::{Client, DisconnectReason, Watch, WatchEvent, WatchOptions};
 use kenger_types::certificate::{AcmeChallenge, Certificate};
-use kenger_types::feed::{Change, FeedExtension, SnapshotEvent};
+use kenger_types::feed::{Change, SnapshotEvent};
 use kenger_types::policy::Policy;
-use kenger_types::resource::Kind;
+use kenger_types::resource::{Kind, Resource};
 use kenger_types::route::{Route, RouteKey};
-use kenger_types::{ClusterId, Extended, GatewayName, NamespaceName, ProcessId, Revision};
+use kenger_types::{ClusterId, GatewayName, NamespaceName, ProcessId, Revision};
 use tokio::time::Instant;
 
 pub(crate) use self::catch_up::catch_up;
@@ -58,7 +58,7 @@ pub(crate) async fn load_local_stops(file: PathBuf, router: &Router) {
 
 fn restore(cached: Cached, file: &Path, router: &Router, status: &FeedStatus) {
     let Cached { saved_at, scope, snapshot, release, local_stops, ended_nodes } = cached;
-    warn_of_unreadable_resources(&snapshot.extension);
+    warn_of_unreadable_resources(&snapshot.resources);
 
     let age_ms = wall_clock_now().unix_ms().saturating_sub(saved_at.unix_ms());
     let (revision, cluster_id) = (snapshot.revision, snapshot.cluster_id);
@@ -120,20 +120,20 @@ fn options(router: &Router, position: Option<(ClusterId, Revision)>) -> WatchOpt
 /// Applies the events of a watch until one is rejected.
 async fn follow_watch(watch: &mut Watch, router: &Router, status: &FeedStatus) {
     loop {
-        let first = watch.next_extended().await;
+        let first = watch.next().await;
         let arrived = Instant::now();
         let mut updates = Vec::new();
         let mut wants_report = false;
         let mut next = Some(first);
         while let Some(event) = next {
-            if matches!(event.inner, WatchEvent::Disconnected(_))
+            if matches!(event, WatchEvent::Disconnected(_))
                 && mutant::is(Mutant::GatewayEmptiesTable)
                 && let Some((cluster_id, revision)) = router.position()
             {
                 let empty = SnapshotEvent::new(cluster_id, revision, Vec::new(), Vec::new());
-                updates.push(FeedUpdate::Snapshot(empty.into()));
+                updates.push(FeedUpdate::Snapshot(empty));
             }
-            wants_report |= match &event.inner {
+            wants_report |= match &event {
                 WatchEvent::Connected(_) => true,
                 WatchEvent::Bookmark(event) => event.wants_report,
                 _ => false,
@@ -159,10 +159,10 @@ async fn follow_watch(watch: &mut Watch, router: &Router, status: &FeedStatus) {
 }
 
 /// Returns the next event if it has already arrived.
-async fn next_if_ready(watch: &mut Watch) -> Option<Extended<WatchEvent, FeedExtension>> {
+async fn next_if_ready(watch: &mut Watch) -> Option<WatchEvent> {
     tokio::select! {
         biased;
-        event = watch.next_extended() => Some(event),
+        event = watch.next() => Some(event),
         () = std::future::ready(()) => None,
     }
 }
@@ -177,8 +177,8 @@ fn warn_of_missing_namespaces(router: &Router, is_missing: impl Fn(&NamespaceNam
     }
 }
 
-fn warn_of_unreadable_resources(extension: &FeedExtension) {
-    for resource in &extension.resources {
+fn warn_of_unreadable_resources(resources: &[Resource]) {
+    for resource in resources {
         let (error, effect) = match resource.kind.as_str() {
             Policy::NAME => (decode_policy(resource).err(), "ignoring an unreadable policy"),
             Certificate::NAME => {
@@ -202,14 +202,7 @@ fn warn_of_unreadable_resources(extension: &FeedExtension) {
 }
 
 /// Records an event in the status. Returns the update for the router, if the event has one.
-fn handle(
-    event: Extended<WatchEvent, FeedExtension>,
-    router: &Router,
-    status: &FeedStatus,
-) -> Option<FeedUpdate> {
-    let Extended { inner: event, extension } = event;
-    warn_of_unreadable_resources(&extension);
-
+fn handle(event: WatchEvent, router: &Router, status: &FeedStatus) -> Option<FeedUpdate> {
     let update = match event {
         WatchEvent::Connected(connected) => {
             tracing::info!(endpoint = %connected.endpoint, "following the feed");
@@ -246,17 +239,19 @@ fn handle(
         }
         WatchEvent::Snapshot(event) => {
             status.snapshots.increment();
+            warn_of_unreadable_resources(&event.resources);
             warn_of_missing_namespaces(router, |name| event.namespaces.iter().all(|it| it.name != *name));
-            Some(FeedUpdate::Snapshot(Extended { inner: event, extension }))
+            Some(FeedUpdate::Snapshot(event))
         }
         WatchEvent::Change(event) => {
             status.changes.increment();
+            warn_of_unreadable_resources(&event.resources);
             for change in &event.changes {
                 if let Change::NamespaceDeleted { name: deleted, .. } = change {
                     warn_of_missing_namespaces(router, |name| name == deleted);
                 }
             }
-            Some(FeedUpdate::Change(Extended { inner: event, extension }))
+            Some(FeedUpdate::Change(event))
         }
         WatchEvent::Bookmark(event) => {
             status.bookmarks.increment();

@@ -10,13 +10,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use kenger_mutant::{self as mutant, Mutant};
-use kenger_types::feed::{Change, ChangeEvent, FeedExtension, NamespaceExtension, NodeCause, SnapshotEvent};
+use kenger_types::feed::{
+    self, Change, ChangeEvent, NamespaceExtension, NamespaceExtensions, NodeCause, SnapshotEvent,
+};
 use kenger_types::policy::Policy;
-use kenger_types::resource::{Kind, Resource};
+use kenger_types::resource::{Kind, Resource, ResourceKey};
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::standing::Standings;
 use kenger_types::{
-    ClusterId, Extended, FeedDigest, HealthPath, Namespace, NamespaceName, Node, NodeStatus, Revision,
+    ClusterId, FeedDigest, HealthPath, Namespace, NamespaceName, Node, NodeId, NodeStatus, Revision,
 };
 
 use super::nodes::endpoint::Address;
@@ -40,13 +42,13 @@ pub(crate) enum Origin {
 pub(crate) struct NodeRecord {
     pub(crate) node: Arc<Node>,
     pub(crate) origin: Origin,
-    /// It sends no heartbeats. Members before release 0.10 do not say so.
+    /// It sends no heartbeats.
     pub(crate) is_static: bool,
 }
 
 impl NodeRecord {
-    fn new(node: Node, origin: Origin, extension: &FeedExtension) -> Self {
-        Self { is_static: extension.static_nodes.contains(&node.id), node: Arc::new(node), origin }
+    fn new(node: Node, origin: Origin, static_nodes: &BTreeSet<NodeId>) -> Self {
+        Self { is_static: static_nodes.contains(&node.id), node: Arc::new(node), origin }
     }
 
     /// Returns whether the registry receives its heartbeats.
@@ -181,13 +183,12 @@ impl RegistryView {
     /// Replaces the whole state, except for nodes of an earlier registry that have not registered again yet.
     pub(crate) fn apply_snapshot(
         &mut self,
-        event: Extended<SnapshotEvent, FeedExtension>,
+        mut event: SnapshotEvent,
         touched: &mut Touched,
     ) -> Result<(), ApplyError> {
-        let Extended { inner: event, mut extension } = event;
         let is_successor = self.check_cluster(&event)?;
         let new = |namespace: Namespace| {
-            let extension = extension.take(&namespace.name);
+            let extension = event.namespace_extensions.remove(&namespace.name).unwrap_or_default();
             (namespace.name.clone(), NamespaceView::new(namespace, extension, true))
         };
         let mut namespaces: HashMap<_, _> = event.namespaces.into_iter().map(new).collect();
@@ -195,15 +196,17 @@ impl RegistryView {
             let Some(view) = namespaces.get_mut(&node.ns) else {
                 return Err(ApplyError::UnknownNamespace { found: event.revision, namespace: node.ns });
             };
-            view.nodes
-                .insert((node.host.clone(), node.port), NodeRecord::new(node, Origin::Listed, &extension));
+            view.nodes.insert(
+                (node.host.clone(), node.port),
+                NodeRecord::new(node, Origin::Listed, &event.static_nodes),
+            );
         }
         for node in event.silent {
             if let Some(view) = namespaces.get_mut(&node.ns) {
                 let address = (node.host.clone(), node.port);
                 view.nodes
                     .entry(address)
-                    .or_insert_with(|| NodeRecord::new(node, Origin::Expired, &extension));
+                    .or_insert_with(|| NodeRecord::new(node, Origin::Expired, &event.static_nodes));
             }
         }
         for (name, before) in std::mem::take(&mut self.namespaces) {
@@ -223,19 +226,18 @@ impl RegistryView {
         self.revision = event.revision;
         self.has_changes = false;
         self.namespaces = namespaces;
-        self.resources.retain(&extension.resources);
+        self.resources.retain(&event.resources);
         *touched = Touched::All;
-        self.apply_resources(extension, touched);
+        self.apply_resources(event.resources, Vec::new(), touched);
         Ok(())
     }
 
     /// Applies all changes of one revision, and adds them to `touched`.
     pub(crate) fn apply_change(
         &mut self,
-        event: Extended<ChangeEvent, FeedExtension>,
+        mut event: ChangeEvent,
         touched: &mut Touched,
     ) -> Result<(), ApplyError> {
-        let Extended { inner: event, mut extension } = event;
         let found = event.revision;
         if self.cluster_id.is_none() {
             return Err(ApplyError::NoSnapshot { found });
@@ -246,18 +248,18 @@ impl RegistryView {
         self.check_namespaces(&event)?;
         for change in event.changes {
             touched.add(&change);
-            self.apply(change, &mut extension);
+            self.apply(change, &mut event.namespace_extensions, &event.static_nodes);
         }
-        self.apply_resources(extension, touched);
+        self.apply_resources(event.resources, event.deleted_resources, touched);
         self.revision = found;
         self.has_changes = true;
         Ok(())
     }
 
     /// Must be called after the namespaces of the same event were applied.
-    fn apply_resources(&mut self, extension: FeedExtension, touched: &mut Touched) {
-        let deleted = extension.deleted_resources.into_iter().map(|key| (key, None));
-        let put = extension.resources.into_iter().map(|resource| (resource.key(), Some(resource)));
+    fn apply_resources(&mut self, put: Vec<Resource>, deleted: Vec<ResourceKey>, touched: &mut Touched) {
+        let deleted = deleted.into_iter().map(|key| (key, None));
+        let put = put.into_iter().map(|resource| (resource.key(), Some(resource)));
 
         for (key, resource) in deleted.chain(put) {
             if key.kind.as_str() != Policy::NAME {
@@ -316,10 +318,12 @@ impl RegistryView {
         namespaces.sort_by(|a, b| a.name.cmp(&b.name));
         let views = namespaces.iter().filter_map(|namespace| self.namespaces.get(&namespace.name));
         let nodes = views.flat_map(|view| view.nodes.values().cloned()).collect();
-        let mut extension: FeedExtension =
-            self.namespaces.iter().map(|(name, view)| (name.clone(), view.extension.clone())).collect();
-        extension.resources = self.resources();
-        Some(ViewCopy { cluster_id: self.cluster_id?, revision: self.revision, namespaces, extension, nodes })
+
+        let mut snapshot = SnapshotEvent::new(self.cluster_id?, self.revision, namespaces, Vec::new());
+        let extensions = self.namespaces.iter().map(|(name, view)| (name.clone(), view.extension.clone()));
+        snapshot.namespace_extensions = feed::namespace_extensions(extensions);
+        snapshot.resources = self.resources();
+        Some(ViewCopy { snapshot, nodes })
     }
 
     /// Returns whether the event belongs to a cluster that replaces the present one, or an error if it
@@ -355,7 +359,12 @@ impl RegistryView {
         Ok(())
     }
 
-    fn apply(&mut self, change: Change, extension: &mut FeedExtension) {
+    fn apply(
+        &mut self,
+        change: Change,
+        extensions: &mut NamespaceExtensions,
+        static_nodes: &BTreeSet<NodeId>,
+    ) {
         match change {
             Change::NamespacePut { namespace } => match self.namespaces.get_mut(&namespace.name) {
                 Some(view) => {
@@ -363,11 +372,11 @@ impl RegistryView {
                     if view.namespace.id != namespace.id {
                         view.nodes.retain(|_, known| known.origin == Origin::Inherited);
                     }
-                    view.extension = extension.take(&namespace.name);
+                    view.extension = extensions.remove(&namespace.name).unwrap_or_default();
                     (view.namespace, view.is_listed) = (namespace, true);
                 }
                 None => {
-                    let extension = extension.take(&namespace.name);
+                    let extension = extensions.remove(&namespace.name).unwrap_or_default();
                     self.namespaces
                         .insert(namespace.name.clone(), NamespaceView::new(namespace, extension, true));
                 }
@@ -381,7 +390,7 @@ impl RegistryView {
                 if let Some(view) = self.namespaces.get_mut(&node.ns) {
                     view.nodes.insert(
                         (node.host.clone(), node.port),
-                        NodeRecord::new(node, Origin::Listed, extension),
+                        NodeRecord::new(node, Origin::Listed, static_nodes),
                     );
                 }
             }
@@ -419,29 +428,26 @@ impl RegistryView {
 /// A copy of a view. It shares the nodes, so that copying takes little time under a lock.
 #[derive(Debug)]
 pub(crate) struct ViewCopy {
-    cluster_id: ClusterId,
-    revision: Revision,
-    namespaces: Vec<Namespace>,
-    extension: FeedExtension,
+    /// Everything but the nodes.
+    snapshot: SnapshotEvent,
     nodes: Vec<NodeRecord>,
 }
 
 impl ViewCopy {
     /// Clones all nodes, which takes time.
-    pub(crate) fn into_snapshot(self) -> Extended<SnapshotEvent, FeedExtension> {
-        let mut event = SnapshotEvent::new(self.cluster_id, self.revision, self.namespaces, Vec::new());
-        let mut extension = self.extension;
+    pub(crate) fn into_snapshot(self) -> SnapshotEvent {
+        let mut event = self.snapshot;
         for NodeRecord { node, origin, is_static } in self.nodes {
             let node = Arc::unwrap_or_clone(node);
             match origin {
                 Origin::Listed => {
-                    extension.static_nodes.extend(is_static.then_some(node.id));
+                    event.static_nodes.extend(is_static.then_some(node.id));
                     event.nodes.push(node);
                 }
                 Origin::Expired | Origin::Forgotten | Origin::Inherited => event.silent.push(node),
             }
         }
-        Extended { inner: event, extension }
+        event
     }
 }
 

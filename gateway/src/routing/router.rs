@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kenger_types::certificate::{AcmeChallenge, Certificate};
-use kenger_types::feed::{ChangeEvent, FeedExtension, SnapshotEvent};
+use kenger_types::feed::{ChangeEvent, SnapshotEvent};
 use kenger_types::resource::{Kind, Resource};
 use kenger_types::route::{GroupName, Route};
-use kenger_types::{ClusterId, Extended, FeedDigest, NamespaceName, Revision};
+use kenger_types::{ClusterId, FeedDigest, NamespaceName, Revision};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -38,9 +38,9 @@ const RETIRE_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) enum FeedUpdate {
     /// The whole state of the registry.
-    Snapshot(Extended<SnapshotEvent, FeedExtension>),
+    Snapshot(SnapshotEvent),
     /// The changes of one revision.
-    Change(Extended<ChangeEvent, FeedExtension>),
+    Change(ChangeEvent),
     /// All changes up to this revision have been sent. The digest of the registry's state, if there is one.
     Reached(Revision, Option<FeedDigest>),
 }
@@ -213,13 +213,12 @@ impl Router {
     /// The snapshot belongs to another cluster or is inconsistent.
     pub(crate) fn restore(
         &self,
-        snapshot: Extended<SnapshotEvent, FeedExtension>,
+        snapshot: SnapshotEvent,
         scope: &CacheScope,
         is_same_release: bool,
     ) -> Result<(), ApplyError> {
         // The feed marks a route without its secrets in this way, and the token may be another one now.
-        let lacks_secrets =
-            snapshot.extension.resources.iter().any(|resource| resource.mod_revision == Revision(0));
+        let lacks_secrets = snapshot.resources.iter().any(|resource| resource.mod_revision == Revision(0));
         self.apply([FeedUpdate::Snapshot(snapshot)])?;
 
         let mut state = self.lock();

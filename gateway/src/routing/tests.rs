@@ -5,9 +5,10 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kenger_testkit::with;
 use kenger_types::api::NodeHeard;
 use kenger_types::feed::Change;
-use kenger_types::{Namespace, NamespaceName, Node, NodeStatus, Port, Revision};
+use kenger_types::{NamespaceName, Node, NodeStatus, Port, Revision};
 use tokio::time::Instant;
 
 use super::*;
@@ -52,13 +53,13 @@ impl Sim {
 
     fn of(config: HealthConfig, names: &[&str], nodes: Vec<Node>) -> Self {
         let router = Router::new(names.iter().map(|name| name.parse().unwrap()), 1, config);
-        router.apply([FeedUpdate::Snapshot(snapshot(10, names, nodes).into())]).unwrap();
+        router.apply([FeedUpdate::Snapshot(snapshot(10, names, nodes))]).unwrap();
         Self { router, results: BTreeMap::new(), dead: Vec::new(), revision: 10 }
     }
 
     fn apply(&mut self, changes: Vec<Change>) {
         self.revision += 1;
-        self.router.apply([FeedUpdate::Change(change(self.revision, changes).into())]).unwrap();
+        self.router.apply([FeedUpdate::Change(change(self.revision, changes))]).unwrap();
     }
 
     /// Lets time pass and makes the health checks that are due. Returns the ports that were checked.
@@ -112,7 +113,7 @@ fn equal(ports: &[u16]) -> Vec<Node> {
 }
 
 fn offline(port: u16) -> Node {
-    Node { status: NodeStatus::Offline, ..node("demo", port, 100) }
+    with!(node("demo", port, 100), status = NodeStatus::Offline)
 }
 
 #[tokio::test(start_paused = true)]
@@ -187,7 +188,7 @@ async fn a_draining_node_is_needed_only_while_its_own_namespace_has_no_other_nod
     let mut sim = Sim::of(HealthConfig::default(), &["demo", "other"], nodes);
     sim.pass(10 * SECOND).await;
     let weight = node("demo", 1, 100).weight;
-    sim.apply(vec![put(Node { draining_weight: Some(weight), ..node("demo", 1, 0) })]);
+    sim.apply(vec![put(with!(node("demo", 1, 0), draining_weight = Some(weight)))]);
     assert_eq!(sim.ports(), [2]);
     assert!(sim.router.draining().is_empty(), "the other namespace still uses the address");
     let is_notified = async || tokio::time::timeout(SECOND, sim.router.report_due.notified()).await.is_ok();
@@ -213,7 +214,7 @@ async fn failed_checks_of_one_namespace_do_not_take_out_the_node_of_another_at_t
 #[tokio::test(start_paused = true)]
 async fn the_draining_nodes_of_all_namespaces_come_first_in_turn() {
     let nodes = [node("demo", 1, 0), node("demo", 2, 0), node("demo", 3, 0), node("other", 4, 0)];
-    let draining = nodes.map(|node| Node { draining_weight: Some(100.try_into().unwrap()), ..node });
+    let draining = nodes.map(|node| with!(node, draining_weight = Some(100.try_into().unwrap())));
     let sim = Sim::of(HealthConfig::default(), &["demo", "other"], draining.into());
     sim.pass(10 * SECOND).await;
 
@@ -283,7 +284,7 @@ async fn services_without_the_health_path_are_healthy_except_for_their_dead_node
 async fn nodes_of_one_version_must_respond_alike_to_checks() {
     let version = |port, version: &str| {
         let metadata = serde_json::from_value(serde_json::json!({ "version": version })).unwrap();
-        Node { metadata, ..node("demo", port, 100) }
+        with!(node("demo", port, 100), metadata = metadata)
     };
     let nodes =
         vec![version(1, "v1"), version(2, "v1"), version(3, "v2"), version(4, "v2"), version(5, "v2")];
@@ -300,10 +301,10 @@ async fn nodes_of_one_version_must_respond_alike_to_checks() {
 async fn a_node_that_registers_again_must_pass_a_check_first() {
     let sim = Sim::new(equal(&[1, 2]));
     sim.pass(10 * SECOND).await;
-    let again = Node { id: kenger_types::NodeId(99), ..node("demo", 1, 100) };
+    let again = with!(node("demo", 1, 100), id = kenger_types::NodeId(99));
     let events = [
-        FeedUpdate::Change(change(11, vec![deleted(&node("demo", 1, 100))]).into()),
-        FeedUpdate::Change(change(12, vec![put(again)]).into()),
+        FeedUpdate::Change(change(11, vec![deleted(&node("demo", 1, 100))])),
+        FeedUpdate::Change(change(12, vec![put(again)])),
     ];
     sim.router.apply(events).unwrap();
     assert_eq!(sim.ports(), [2], "although both events were applied together");
@@ -335,8 +336,8 @@ async fn if_checks_are_off_only_unreachable_and_silent_nodes_are_checked() {
 #[tokio::test(start_paused = true)]
 async fn events_before_a_rejected_one_remain_applied() {
     let sim = Sim::new(equal(&[1]));
-    let first = FeedUpdate::Change(change(11, vec![put(node("demo", 1, 0)), put(node("demo", 2, 1))]).into());
-    let again = FeedUpdate::Change(change(11, vec![put(node("demo", 3, 1))]).into());
+    let first = FeedUpdate::Change(change(11, vec![put(node("demo", 1, 0)), put(node("demo", 2, 1))]));
+    let again = FeedUpdate::Change(change(11, vec![put(node("demo", 3, 1))]));
     assert!(sim.router.apply([first, again]).is_err());
     assert_eq!((sim.ports(), sim.router.position().unwrap().1), (vec![2], Revision(11)));
 }
@@ -395,7 +396,7 @@ async fn results_for_an_old_health_path_do_not_count_for_a_new_one() {
     sim.results.insert(1, BROKEN);
     sim.pass(10 * SECOND).await;
     assert_eq!(sim.ports(), [2]);
-    let with_path = Namespace { health_path: "/other".parse().unwrap(), ..namespace("demo") };
+    let with_path = with!(namespace("demo"), health_path = "/other".parse().unwrap());
     sim.apply(vec![Change::NamespacePut { namespace: with_path }]);
     assert_eq!(sim.ports(), [1, 2], "the new path has not been checked yet");
     let checks = sim.router.take_due_checks(10);
@@ -428,6 +429,6 @@ async fn a_gateway_that_differs_from_the_registry_has_no_revision_until_the_next
     sim.router.apply([other_history]).unwrap_err();
     assert_eq!(sim.router.resumable_position().unwrap().1, Revision(0));
 
-    sim.router.apply([FeedUpdate::Snapshot(snapshot(11, &["demo"], equal(&[3])).into())]).unwrap();
+    sim.router.apply([FeedUpdate::Snapshot(snapshot(11, &["demo"], equal(&[3])))]).unwrap();
     assert_eq!(sim.router.resumable_position().unwrap().1, Revision(11));
 }

@@ -3,12 +3,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use kenger_testkit::with;
 use kenger_types::Node;
 
 use crate::support::{RawClient, Service, TestGateway, eventually, node, run};
 
 fn at(host: &str, address: SocketAddr) -> Node {
-    Node { host: host.parse().unwrap(), ..node(address, 1) }
+    with!(node(address, 1), host = host.parse().unwrap())
 }
 
 #[test]
@@ -41,7 +42,7 @@ fn a_node_with_the_gateways_own_address_gets_no_requests_and_no_checks() {
             (config.health.is_on, config.health.interval) = (true, Duration::from_secs(2));
         })
         .await;
-        let own = Node { weight: 10_000.try_into().unwrap(), ..node(rig.address, 1) };
+        let own = with!(node(rig.address, 1), weight = 10_000.try_into().unwrap());
         rig.registry.put(own);
         let reason = async || {
             let nodes = rig.admin_json("/nodes?ns=demo").await;

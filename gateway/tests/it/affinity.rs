@@ -2,6 +2,7 @@
 
 use http::Response;
 use kenger_gateway::config::ListenerKind;
+use kenger_testkit::with;
 use kenger_types::{Node, Weight};
 use serde_json::json;
 use tokio::net::TcpSocket;
@@ -95,11 +96,7 @@ fn a_session_moves_once_when_its_node_drains_or_dies() {
         let first = cookie(&rig.get("/").await).unwrap();
 
         rig.registry.put(node(dying.address, 1));
-        rig.registry.put(Node {
-            weight: Weight::ZERO,
-            draining_weight: Some(online.weight),
-            ..online.clone()
-        });
+        rig.registry.put(with!(online.clone(), weight = Weight::ZERO, draining_weight = Some(online.weight)));
         rig.caught_up().await;
         let moved = send(&rig, "/", &first).await;
         assert_eq!(moved.text(), "1");

@@ -7,7 +7,7 @@ use http::Response;
 use http_body::Frame;
 use http_body_util::BodyExt;
 use kenger_gateway::Config;
-use kenger_types::Node;
+use kenger_testkit::with;
 
 use crate::rollouts::begin;
 use crate::support::service::{channel, full};
@@ -146,7 +146,7 @@ fn a_node_is_released_before_a_stalled_client_has_read_the_response() {
         .await;
         let rig = buffered(&service, |_| ()).await;
         rig.registry
-            .put(Node { draining_weight: Some(node(service.address, 1).weight), ..node(service.address, 0) });
+            .put(with!(node(service.address, 0), draining_weight = Some(node(service.address, 1).weight)));
         rig.caught_up().await;
 
         let mut client = RawClient::connect(rig.address).await;

@@ -1,5 +1,6 @@
 //! Draining nodes, and the reports about them.
 
+use kenger_testkit::with;
 use kenger_types::{Node, NodeId, Weight};
 use serde_json::json;
 use tokio::sync::watch;
@@ -9,7 +10,7 @@ use crate::support::service::full;
 use crate::support::{RawClient, Service, TestGateway, eventually, node, with_both_relays};
 
 pub(crate) fn draining(node: &Node) -> Node {
-    Node { weight: Weight::ZERO, draining_weight: Some(node.weight), ..node.clone() }
+    with!(node.clone(), weight = Weight::ZERO, draining_weight = Some(node.weight))
 }
 
 /// Returns what the gateway reports about a draining node: its requests in flight, and whether it is needed.
@@ -103,7 +104,7 @@ fn reports_count_requests_by_version_and_end_with_the_gateway() {
         let (v1, v2) = (Service::named("v1").await, Service::named("v2").await);
         let version = |node: Node, version: &str| {
             let pairs = [("version".to_owned(), version.to_owned())];
-            Node { metadata: std::collections::BTreeMap::from(pairs).try_into().unwrap(), ..node }
+            with!(node, metadata = std::collections::BTreeMap::from(pairs).try_into().unwrap())
         };
         let old = version(node(v1.address, 1), "v1");
         let rig = TestGateway::with(vec![old.clone()], |config| {
@@ -114,7 +115,7 @@ fn reports_count_requests_by_version_and_end_with_the_gateway() {
             rig.get("/").await;
         }
         rig.registry.delete(&old);
-        rig.registry.put(version(Node { id: NodeId(2), ..node(v2.address, 1) }, "v2"));
+        rig.registry.put(version(with!(node(v2.address, 1), id = NodeId(2)), "v2"));
         rig.caught_up().await;
         rig.get("/").await;
         let report = rig.registry.report().await;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use kenger_testkit::with;
 use kenger_types::Node;
 
 use crate::support::service::full;
@@ -214,7 +215,7 @@ fn a_check_follows_no_redirect() {
         })
         .await;
         let health_path = Some("/moved".parse().unwrap());
-        let rig = rig(vec![Node { health_path, ..node(redirecting.address, 1) }]).await;
+        let rig = rig(vec![with!(node(redirecting.address, 1), health_path = health_path)]).await;
 
         let status = async || rig.admin_json("/nodes?ns=demo").await[0]["check_status"].clone();
         eventually("the redirect is the result", async || status().await == 302).await;

@@ -9,7 +9,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use kenger_gateway::Config;
-use kenger_types::Node;
+use kenger_testkit::with;
 use serde_json::json;
 
 use crate::rollouts::{nodes, roll_out};
@@ -201,7 +201,7 @@ fn a_client_logs_in_again_when_its_node_drains_or_dies() {
 
         rig.registry.put(node(second.address, 1));
         rig.registry
-            .put(Node { draining_weight: Some(node(first.address, 1).weight), ..node(first.address, 0) });
+            .put(with!(node(first.address, 0), draining_weight = Some(node(first.address, 1).weight)));
         rig.caught_up().await;
         assert_eq!(get(&mut alice, "").await.status, 401);
         log_in(&mut alice, "Authorization: NTLM", "alice").await;

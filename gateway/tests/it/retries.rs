@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http::Response;
 use http_body_util::BodyExt;
-use kenger_types::Node;
+use kenger_testkit::with;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc};
@@ -351,7 +351,7 @@ fn a_retry_does_not_follow_a_route_that_has_changed() {
 
         rig.registry.put(node(old.address, 1));
         rig.registry.add_namespace("other");
-        rig.registry.put(Node { ns: "other".parse().unwrap(), ..node(new.address, 1) });
+        rig.registry.put(with!(node(new.address, 1), ns = "other".parse().unwrap()));
         rig.set_route("*", json!({"namespace": "other"})).await;
         drop(connection);
         assert_eq!(pending.await.unwrap().text(), "new");

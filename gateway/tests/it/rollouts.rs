@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use http::{Request, Response};
 use hyper::body::Incoming;
+use kenger_testkit::with;
+use kenger_types::Node;
 use kenger_types::outcome::{Counter, Counts, Outcome};
 use kenger_types::step_report::StepReport;
-use kenger_types::{Namespace, Node};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
@@ -21,7 +22,7 @@ use crate::support::{Answer, RawClient, Service, TestGateway, eventually, get, n
 pub(crate) fn nodes(stable: &Service, canary: &Service) -> Vec<Node> {
     let versioned = |(service, version): (&Service, &str)| {
         let metadata = BTreeMap::from([("version".to_owned(), version.to_owned())]).try_into().unwrap();
-        Node { metadata, ..node(service.address, 100) }
+        with!(node(service.address, 100), metadata = metadata)
     };
     [(stable, "v1"), (canary, "v2")].map(versioned).into()
 }
@@ -46,7 +47,7 @@ pub(crate) async fn roll_out(rig: &TestGateway, percent: u8, changes: Value) {
     let rollout = serde_json::from_value(rollout).unwrap();
     let split = serde_json::from_value(split).unwrap();
     let options = changes.get("options").cloned().unwrap_or_else(|| json!({}));
-    rig.registry.put_namespace(Namespace { rollout, split, ..namespace("demo") }, &options);
+    rig.registry.put_namespace(with!(namespace("demo"), rollout = rollout, split = split), &options);
     rig.caught_up().await;
 }
 

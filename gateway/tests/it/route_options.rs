@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kenger_types::Node;
+use kenger_testkit::with;
 use kenger_types::outcome::{Counter, Counts};
 use serde_json::json;
 
@@ -15,7 +15,7 @@ fn route_and_node_are_chosen_after_buffering() {
     run(async {
         let old = Service::named("old").await;
         let new = Service::named("new").await;
-        let other = Node { ns: "other".parse().unwrap(), ..node(new.address, 1) };
+        let other = with!(node(new.address, 1), ns = "other".parse().unwrap());
         let rig = TestGateway::with_route(vec![node(old.address, 1)], json!({}), |_| ()).await;
         rig.registry.add_namespace("other");
         rig.registry.put(other);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kenger_gateway::Gateway;
+use kenger_testkit::with;
 use kenger_types::{Node, NodeStatus};
 
 use crate::support::{
@@ -10,7 +11,7 @@ use crate::support::{
 };
 
 fn offline(node: &Node) -> Node {
-    Node { status: NodeStatus::Offline, ..node.clone() }
+    with!(node.clone(), status = NodeStatus::Offline)
 }
 
 #[test]

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use kenger_gateway::Config;
 use kenger_gateway::config::ListenerKind;
-use kenger_types::{Node, Weight};
+use kenger_testkit::with;
+use kenger_types::Weight;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -76,7 +77,7 @@ fn a_draining_node_keeps_its_connections_and_gets_no_new_ones() {
         let mut client = connect(&rig, "old").await;
 
         rig.registry.put(node(new.address, 1));
-        rig.registry.put(Node { weight: Weight::ZERO, draining_weight: Some(first.weight), ..first });
+        rig.registry.put(with!(first, weight = Weight::ZERO, draining_weight = Some(first.weight)));
         assert_eq!(rig.registry.report().await.draining[0].in_flight, 1);
         connect(&rig, "new").await;
         client.send("ping").await;

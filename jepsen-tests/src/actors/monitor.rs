@@ -76,11 +76,15 @@ pub async fn read_state(api: &Api, recorder: &Recorder) -> Option<StateRecord> {
     None
 }
 
-fn without_counts(namespace: Namespace) -> Namespace {
-    Namespace { node_count: None, online_count: None, ..namespace }
+fn without_counts(mut namespace: Namespace) -> Namespace {
+    namespace.node_count = None;
+    namespace.online_count = None;
+    namespace
 }
 
 /// Removes what is not replicated: the time of the last heartbeat, and what follows from the split.
-fn as_replicated(node: Node) -> Node {
-    Node { held: false, last_heartbeat: None, ..node }
+fn as_replicated(mut node: Node) -> Node {
+    node.held = false;
+    node.last_heartbeat = None;
+    node
 }

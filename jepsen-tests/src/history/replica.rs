@@ -25,8 +25,12 @@ impl Replica {
     /// Builds a replica from a member's state. Node counts and times of heartbeats are removed, because feed
     /// events do not have them.
     pub fn of(revision: u64, namespaces: &[Namespace], nodes: &[Node]) -> Self {
-        let without_counts =
-            |namespace: &Namespace| Namespace { node_count: None, online_count: None, ..namespace.clone() };
+        let without_counts = |namespace: &Namespace| {
+            let mut namespace = namespace.clone();
+            namespace.node_count = None;
+            namespace.online_count = None;
+            namespace
+        };
         Self {
             revision,
             namespaces: namespaces.iter().map(|it| (it.id, without_counts(it))).collect(),
@@ -110,7 +114,9 @@ impl Replica {
 }
 
 fn without_heartbeat(node: &Node) -> Node {
-    Node { last_heartbeat: None, ..node.clone() }
+    let mut node = node.clone();
+    node.last_heartbeat = None;
+    node
 }
 
 fn first_difference<K: Ord, V: PartialEq + std::fmt::Debug>(

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kenger_types::api::{RolloutStart, SplitSet, path};
-use kenger_types::rollout::{Rollout, RolloutState};
+use kenger_types::api::{RolloutRequest, SplitSet, path};
+use kenger_types::rollout::{Rollout, RolloutState, Steps};
 use kenger_types::{Namespace, NamespaceName, Share, Shares};
 use tokio::time::{Instant, sleep};
 
@@ -125,13 +125,13 @@ struct SeenStep {
 }
 
 async fn release(api: &Api, ns: &NamespaceName, new: &Service) -> Result<Vec<SeenStep>, String> {
-    let start = RolloutStart {
-        step_seconds: Some(STEP_SECONDS),
-        // Half of it is the stage at 100%.
-        bake_seconds: Some(2 * STEP_SECONDS),
-        quiet_ok: true,
-        ..RolloutStart::new(ns.clone(), "v2".parse().unwrap())
-    };
+    let mut start = RolloutRequest::new(ns.clone(), "v2".parse().unwrap());
+    start.steps = Some(Steps::default());
+    start.step_seconds = Some(STEP_SECONDS);
+    // Half of it is the stage at 100%.
+    start.bake_seconds = Some(2 * STEP_SECONDS);
+    start.quiet_ok = Some(true);
+
     let started = within(START_LIMIT, async || {
         api.post::<Rollout>(path::ROLLOUT_START, &start).await.is_acknowledged().then_some(())
     });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use kenger_types::api::{NamespaceRollouts, RolloutSelect, RolloutStart, path};
+use kenger_types::api::{NamespaceRollouts, RolloutRequest, RolloutSelect, path};
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{NamespaceName, ServiceVersion};
 use tokio::task::JoinSet;
@@ -218,13 +218,12 @@ fn name(number: u32) -> ServiceVersion {
 
 /// Starts a rollout. Repeats the request until the registry has it.
 async fn start_rollout(number: u32, steps: &str, clients: &Clients, rng: &mut fastrand::Rng) {
-    let body = RolloutStart {
-        steps: steps.parse().expect("valid steps"),
-        step_seconds: Some(STEP_SECONDS),
-        bake_seconds: Some(BAKE_SECONDS),
-        warm_up_seconds: Some(WARM_UP_SECONDS),
-        ..RolloutStart::new(namespace(), name(number))
-    };
+    let mut body = RolloutRequest::new(namespace(), name(number));
+    body.steps = Some(steps.parse().expect("valid steps"));
+    body.step_seconds = Some(STEP_SECONDS);
+    body.bake_seconds = Some(BAKE_SECONDS);
+    body.warm_up_seconds = Some(WARM_UP_SECONDS);
+
     while !clients.stop.is_cancelled() {
         if last_rollout(clients, rng).await.is_some_and(|rollout| rollout.to == name(number)) {
             return;

@@ -26,6 +26,7 @@
 
 use std::sync::Arc;
 
+use jepsen_tests::harness::with;
 use jepsen_tests::history::{
     Action, Answer, CatchUpRecord, Fault, FeedItem, FeedRecord, Floor, HealthRecord, History, Key,
     LeaderRecord, MembershipRecord, Micros, Observed, Operation, Outcome, Phase, ProcessEvent, ProcessRecord,
@@ -338,18 +339,11 @@ fn feed_item(member: u64, words: &[&str]) -> Option<FeedItem> {
         }
         "bookmark" => {
             let revision = revision()?;
-            let body = BookmarkEvent {
-                cluster_id,
-                revision,
-                member_id: MemberId(member),
-                leader: None,
-                wants_report: false,
-                digest: None,
-            };
+            let body = BookmarkEvent::new(cluster_id, revision, MemberId(member), None);
             FeedItem::Bookmark { id, body: text(serde_json::to_value(body).unwrap()) }
         }
         "leader" => {
-            let body = LeaderEvent { cluster_id, reason: "by hand".to_owned(), leader: None };
+            let body = LeaderEvent::new(cluster_id, "by hand".to_owned(), None);
             FeedItem::Leader { body: text(serde_json::to_value(body).unwrap()) }
         }
         _ => FeedItem::Ended { reason: "by hand".to_owned() },
@@ -387,11 +381,11 @@ fn contents(revision: u64, words: &[&str]) -> (Vec<Namespace>, Vec<Node>) {
 fn namespace(revision: u64, words: &[&str]) -> Namespace {
     let mod_revision = number(words, "mod").unwrap_or(revision);
     let id = NamespaceId(u64::from(words[0].as_bytes()[0] - b'a') + 1);
-    Namespace {
-        rollout: number(words, "rollout").map(|id| Arc::new(rollout(Revision(id), words))),
-        updated_at: Timestamp::from_unix_ms(mod_revision),
-        ..Namespace::new(id, words[0].parse().unwrap(), Timestamp::from_unix_ms(0), Revision(mod_revision))
-    }
+    with!(
+        Namespace::new(id, words[0].parse().unwrap(), Timestamp::from_unix_ms(0), Revision(mod_revision)),
+        rollout = number(words, "rollout").map(|id| Arc::new(rollout(Revision(id), words))),
+        updated_at = Timestamp::from_unix_ms(mod_revision)
+    )
 }
 
 /// A rollout from v1 to v2.
@@ -427,13 +421,13 @@ fn node(revision: u64, words: &[&str]) -> Node {
         .filter_map(|(word, key)| Some((key.to_owned(), value(words, word)?.to_owned())));
     let id = NodeId(number(words, "id").unwrap_or(1));
     let (ns, host, port) = (key.ns.parse().unwrap(), key.host.parse().unwrap(), 1_i64.try_into().unwrap());
-    Node {
-        weight: number::<i64>(words, "w").unwrap_or(weight).try_into().unwrap(),
-        registered_weight: weight.try_into().unwrap(),
-        status: status(words),
-        metadata: Metadata::try_from(metadata.collect::<std::collections::BTreeMap<_, _>>()).unwrap(),
-        ttl_seconds: number::<i64>(words, "ttl").map(|seconds| seconds.try_into().unwrap()),
-        updated_at: Timestamp::from_unix_ms(mod_revision),
-        ..Node::new(id, ns, host, port, Timestamp::from_unix_ms(0), Revision(mod_revision))
-    }
+    with!(
+        Node::new(id, ns, host, port, Timestamp::from_unix_ms(0), Revision(mod_revision)),
+        weight = number::<i64>(words, "w").unwrap_or(weight).try_into().unwrap(),
+        registered_weight = weight.try_into().unwrap(),
+        status = status(words),
+        metadata = Metadata::try_from(metadata.collect::<std::collections::BTreeMap<_, _>>()).unwrap(),
+        ttl_seconds = number::<i64>(words, "ttl").map(|seconds| seconds.try_into().unwrap()),
+        updated_at = Timestamp::from_unix_ms(mod_revision)
+    )
 }

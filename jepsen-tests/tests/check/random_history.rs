@@ -316,14 +316,7 @@ impl Generator {
         self.watchers[watcher].cursor = after;
         let revision = Revision(after.unwrap());
         let member_id = MemberId(self.watchers[watcher].member);
-        let bookmark = BookmarkEvent {
-            cluster_id: ClusterId(7),
-            revision,
-            member_id,
-            leader: None,
-            wants_report: false,
-            digest: None,
-        };
+        let bookmark = BookmarkEvent::new(ClusterId(7), revision, member_id, None);
         let body = serde_json::to_string(&bookmark).unwrap();
         self.item(now, watcher, FeedItem::Bookmark { id: Some(revision.0), body });
         self.catch_up(now, watcher);

@@ -1,12 +1,11 @@
 //! Addresses of HTTP APIs.
 
 use std::fmt;
-use std::hash::{Hash, Hasher};
 use std::net::SocketAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use kenger_types::{Invalid, Reason, parse};
+use kenger_types::{Invalid, parse};
 
 const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
@@ -17,29 +16,12 @@ const PREFIX_MAX_BYTES: usize = 256;
 ///
 /// With a path prefix, as in `https://example.com/registry`, it is a proxy that removes the prefix. A client that has only such
 /// endpoints never connects to a member's own address.
-#[derive(Clone, derive_more::Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, derive_more::Debug)]
 #[debug("{}", self)]
 pub struct Endpoint {
     /// `HOST:PORT`, with an IPv6 address in brackets, and then the path prefix.
     address: Arc<str>,
     is_https: bool,
-    /// The member's reason, only inside [`Error::Refused`](crate::Error::Refused). That variant and its `ApiError` are released
-    /// as exhaustive, so this is its only place for more data. Comparisons ignore it.
-    pub(crate) refusal: Option<Arc<Reason>>,
-}
-
-impl PartialEq for Endpoint {
-    fn eq(&self, other: &Self) -> bool {
-        self.address == other.address && self.is_https == other.is_https
-    }
-}
-
-impl Eq for Endpoint {}
-
-impl Hash for Endpoint {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        (&self.address, self.is_https).hash(state);
-    }
 }
 
 impl Endpoint {
@@ -119,7 +101,7 @@ impl FromStr for Endpoint {
             authority = format!("{authority}:{}", if is_https { HTTPS_PORT } else { HTTP_PORT });
         }
         let (host, port) = parse::host_port(&authority).map_err(|Invalid(why)| invalid(&why))?;
-        Ok(Self { address: (host.authority(port) + prefix).into(), is_https, refusal: None })
+        Ok(Self { address: (host.authority(port) + prefix).into(), is_https })
     }
 }
 

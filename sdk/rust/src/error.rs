@@ -1,6 +1,5 @@
 //! Errors of calls to the registry.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use derive_more::Display;
@@ -61,16 +60,11 @@ pub enum Error {
 }
 
 impl Error {
-    pub(crate) fn refused(mut endpoint: Endpoint, error: ApiError, reason: Option<Arc<Reason>>) -> Self {
-        endpoint.refusal = reason;
-        Error::Refused { endpoint, error }
-    }
-
     /// Returns why a member has rejected the request, in more detail than [`Error::code`]. Only some errors have a
     /// [code](kenger_types::reason::code) that says more than `verbatim`, for example `token_revoked`.
     pub fn reason(&self) -> Option<Reason> {
-        let Error::Refused { endpoint, error } = self else { return None };
-        Some(legacy::resolve(&error.message, endpoint.refusal.as_deref()))
+        let Error::Refused { error, .. } = self else { return None };
+        Some(legacy::resolve(&error.message, error.coded_message.as_deref()))
     }
 
     /// Returns the error code of the first member that sent one. For [`Error::OutcomeUnknown`] this is always

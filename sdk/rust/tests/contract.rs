@@ -55,16 +55,16 @@ async fn writes_follow_the_contract() {
     check("namespace_delete", async |client, body| client.delete_namespace(&body).await).await;
     check("split_set", async |client, body| client.set_split(&body).await).await;
     check("split_clear", async |client, body| client.clear_split(&body).await).await;
-    check("rollout_start", async |client, body| client.start_rollout_with_options(&body).await).await;
+    check("rollout_start", async |client, body| client.start_rollout(&body).await).await;
     check("rollout_pause", async |client, body| client.pause_rollout(&body).await).await;
     check("rollout_resume", async |client, body| client.resume_rollout(&body).await).await;
-    check("rollout_promote", async |client, body| client.promote_rollout_from(&body).await).await;
+    check("rollout_promote", async |client, body| client.promote_rollout(&body).await).await;
     check("rollout_abort", async |client, body| client.abort_rollout(&body).await).await;
     check("node_register", async |client, body| client.register(&body).await).await;
     check("node_deregister", async |client, body| client.deregister(&body).await).await;
     check("node_weight", async |client, body| client.set_weight(&body).await).await;
     check("node_drain", async |client, body| client.drain(&body).await).await;
-    check("gateway_report", async |client, body| client.report_gateway_with_diagnostics(&body).await).await;
+    check("gateway_report", async |client, body| client.report_gateway(&body).await).await;
     check("gateway_forget", async |client, body| client.forget_gateway(&body).await).await;
     check("node_update", async |client, body| client.update_node(&body).await).await;
     check("node_delete", async |client, body| client.delete_node(&body).await).await;
@@ -102,9 +102,9 @@ async fn reads_follow_the_contract() {
                     serde_json::to_value(client.namespaces(Consistency::Linearizable).await.unwrap().data)
                 }
                 "node_list" => serde_json::to_value(client.nodes(&NodeQuery::default()).await.unwrap().data),
-                "cluster_status" => serde_json::to_value(
-                    client.cluster_details_of(&client.endpoints()[0]).await.unwrap().data,
-                ),
+                "cluster_status" => {
+                    serde_json::to_value(client.cluster_status_of(&client.endpoints()[0]).await.unwrap().data)
+                }
                 _ => match client.sync(&SyncQuery::default()).await.unwrap() {
                     SyncAnswer::Nodes { nodes, .. } => serde_json::to_value(nodes.data),
                     SyncAnswer::NotModified => panic!("not asked for"),
@@ -121,10 +121,8 @@ async fn the_list_of_rollouts_follows_the_contract() {
     let contract = golden("rollout_list");
     let example = &contract["valid"][0];
     let member = Member::answering(json_reply(200, &example["response"])).await;
-    let rollouts = client(&[&member])
-        .rollouts_with_details(Some(&"web".parse().unwrap()), Consistency::Linearizable)
-        .await
-        .unwrap();
+    let rollouts =
+        client(&[&member]).rollouts(Some(&"web".parse().unwrap()), Consistency::Linearizable).await.unwrap();
     assert_eq!(serde_json::to_value(rollouts.data).unwrap(), example["response"]["data"]);
     let target = format!("{}?{}", contract["path"].as_str().unwrap(), example["query"].as_str().unwrap());
     assert_eq!(member.seen()[0].target, target);
@@ -141,7 +139,7 @@ async fn calls_about_gateways_follow_the_contract() {
 
     let response = &list["valid"][1]["response"];
     let member = Member::answering(json_reply(200, response)).await;
-    let gateways = client(&[&member]).gateways_with_diagnostics().await.unwrap();
+    let gateways = client(&[&member]).gateways().await.unwrap();
     assert_eq!(serde_json::to_value(gateways).unwrap(), response["data"]);
 
     let wait = golden("gateway_wait");

@@ -47,7 +47,10 @@ async fn watch(client: &Client) -> Outcome {
 
     let mut nodes = client.watch(WatchOptions::default())?.with_resources::<Policy>([]);
     if let WatchEvent::Change(change) = nodes.next().await {
-        println!("{:?}", change.changes);
+        println!(
+            "{:?}",
+            (change.changes, change.resources, change.namespace_extensions, change.static_nodes)
+        );
     }
     Ok(())
 }

@@ -468,7 +468,7 @@ fn bookmark_with(revision: u64, resource: &Resource) -> String {
 }
 
 #[tokio::test]
-async fn resources_arrive_once_a_member_of_release_0_3_is_upgraded() {
+async fn a_change_has_its_resources_also_after_bookmarks_without_their_digest() {
     let web = policy("web", 6);
     let put = event("change", &json!({"revision": 6, "changes": [], "resources": [web]}));
     let streams = vec![cut(&[snapshot(5), bookmark(5)]), open(&[bookmark(5), put, bookmark_with(6, &web)])];
@@ -476,7 +476,8 @@ async fn resources_arrive_once_a_member_of_release_0_3_is_upgraded() {
 
     let mut watch = watch(&[&member], WatchOptions::default()).with_resources::<Policy>([]);
     assert_eq!(events(&mut watch, 5).await[2..], ["bookmark 5", "disconnected Ended", "connected"]);
-    assert_eq!(watch.next_extended().await.extension.resources, [web]);
+    let WatchEvent::Change(change) = watch.next().await else { panic!("no change") };
+    assert_eq!(change.resources, [web]);
     assert_eq!(events(&mut watch, 1).await, ["bookmark 6"]);
     for request in member.seen() {
         assert_eq!(request.target, "/api/upstream/watch");

@@ -67,16 +67,27 @@ impl fmt::Display for MemberRole {
 
 /// The answer of `/healthz`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct Health {
     /// `up`
     pub status: String,
-    /// The member's wall clock. Absent in release 0.1.
+    /// The member's wall clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Timestamp>,
 }
 
+impl Health {
+    /// Returns the response of a member with this wall clock.
+    pub fn new(time: Timestamp) -> Self {
+        Self { status: "up".to_owned(), time: Some(time) }
+    }
+}
+
 /// The cluster as one member sees it: the answer of `cluster/status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+// Generated clients use this name.
+#[schemars(rename = "ClusterStatusWithClusterDetails")]
+#[non_exhaustive]
 pub struct ClusterStatus {
     /// `None` until all members have started for the first time.
     pub cluster_id: Option<ClusterId>,
@@ -93,13 +104,7 @@ pub struct ClusterStatus {
     pub replaces: Vec<ClusterId>,
     /// All members, sorted by id.
     pub members: Vec<MemberStatus>,
-}
-
-/// The fields that `cluster/status` has gained since release 0.6.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct ClusterDetails {
-    /// For how long the leader has led, by its own report. Absent without one, and until all members are upgraded.
+    /// For how long the leader has led, by its own report. Absent without one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_seconds: Option<u64>,
     /// False if writes through the responding member are known to fail. Only `cluster/problems` tries one. Since release 0.7.
@@ -111,6 +116,22 @@ pub struct ClusterDetails {
 }
 
 impl ClusterStatus {
+    /// Returns the status of a cluster that has not started, and has no leader.
+    pub fn new(member_id: MemberId, term: u64, revision: Revision, members: Vec<MemberStatus>) -> Self {
+        Self {
+            cluster_id: None,
+            member_id,
+            leader_id: None,
+            term,
+            revision,
+            replaces: Vec::new(),
+            members,
+            leader_seconds: None,
+            commits: None,
+            failure_tolerance: None,
+        }
+    }
+
     /// Returns true if the member did not answer the member that reports the status.
     pub fn is_silent(&self, id: MemberId) -> bool {
         self.members.iter().any(|member| member.id == id && !member.is_reachable())
@@ -311,6 +332,7 @@ impl DiskStatus {
 
 /// The state of one member. Values that only the member itself knows are `None` while it is unreachable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct MemberStatus {
     /// The member's id.
     pub id: MemberId,
@@ -353,6 +375,29 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
+    /// Returns the status of a member that has reported nothing.
+    pub fn new(id: MemberId, role: MemberRole, voter: bool, api: String, peer: String) -> Self {
+        Self {
+            id,
+            role,
+            voter,
+            api,
+            peer,
+            term: None,
+            last_log_index: None,
+            applied_index: None,
+            lag: None,
+            revision: None,
+            disk_bytes: None,
+            uptime_seconds: None,
+            version: None,
+            digest: None,
+            disk: None,
+            warning: None,
+            problem: None,
+        }
+    }
+
     /// Returns true if the member answers the member that reports the status.
     pub fn is_reachable(&self) -> bool {
         self.role != MemberRole::Unreachable

@@ -170,6 +170,7 @@ fn is_deeper_than(max: usize, value: &Value) -> bool {
 
 /// An entry of the configuration, as the API returns it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct ConfigEntry {
     /// Never used for another entry.
     pub id: ConfigId,
@@ -187,6 +188,29 @@ pub struct ConfigEntry {
     pub updated_at: Timestamp,
     /// The revision of that change. Requests with `if_revision` are compared with it.
     pub mod_revision: Revision,
+}
+
+impl ConfigEntry {
+    /// Returns an entry that has no description, and was never changed.
+    pub fn new(
+        id: ConfigId,
+        key: ConfigKey,
+        value: Value,
+        value_type: ValueType,
+        created_at: Timestamp,
+        mod_revision: Revision,
+    ) -> Self {
+        Self {
+            id,
+            key,
+            value,
+            value_type,
+            description: Description::default(),
+            created_at,
+            updated_at: created_at,
+            mod_revision,
+        }
+    }
 }
 
 /// One change of the configuration, in the feed of `GET /api/config/watch`.

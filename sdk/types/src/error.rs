@@ -103,6 +103,9 @@ impl ErrorCode {
 /// The body of an answer that is not a success.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Display)]
 #[display("{message}")]
+// Generated clients use this name.
+#[schemars(rename = "ApiErrorWithErrorDetails")]
+#[non_exhaustive]
 pub struct ApiError {
     /// The HTTP status. Clients of the original system read it from the body.
     pub code: u16,
@@ -117,12 +120,22 @@ pub struct ApiError {
     /// Always null. Clients of the original system expect the key.
     #[serde(default)]
     pub data: (),
+    /// The message with a code, where programs need more than `error` to tell errors apart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coded_message: Option<Box<Reason>>,
 }
 
 impl ApiError {
     /// Returns an error that is not about a single field.
     pub fn new(error: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code: error.status(), error, message: message.into(), field: None, data: () }
+        Self {
+            code: error.status(),
+            error,
+            message: message.into(),
+            field: None,
+            data: (),
+            coded_message: None,
+        }
     }
 
     /// Returns an `invalid_argument` error about `field`, which is put before the message. An empty `field` means the
@@ -135,15 +148,6 @@ impl ApiError {
 }
 
 impl std::error::Error for ApiError {}
-
-/// The fields that [extend](crate::Extended) an [`ApiError`] since release 0.5.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct ErrorDetails {
-    /// The message with a code, where programs need more than `error` to tell errors apart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub coded_message: Option<Reason>,
-}
 
 /// The parts of error messages that name something of the HTTP API. Other interfaces replace them by their own terms.
 pub mod term {

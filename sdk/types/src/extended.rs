@@ -1,4 +1,4 @@
-//! Adds fields to the JSON of a released struct, which cannot gain fields in Rust without breaking its users.
+//! Puts the fields of two structs into one JSON object.
 
 use std::fmt;
 
@@ -8,18 +8,15 @@ use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, IntoDeserializer,
 use serde::{Deserialize, Deserializer, Serialize, forward_to_deserialize_any};
 use serde_json::{Map, Value};
 
-/// A released struct `T`, and a `#[non_exhaustive]` struct `X` with the fields that later releases have added.
-///
-/// In JSON, the fields of both are in one object. Older clients ignore those of `X`, and older members omit them, so
-/// each needs a default.
+/// A struct `T`, and a struct `X` with further fields. In JSON, the fields of both are in one object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema, Deref)]
 #[schemars(rename = "{T}With{X}", description = "")]
 pub struct Extended<T, X> {
-    /// The released fields.
+    /// The main fields.
     #[serde(flatten)]
     #[deref]
     pub inner: T,
-    /// The added fields.
+    /// The further fields.
     #[serde(flatten)]
     pub extension: X,
 }
@@ -30,8 +27,7 @@ impl<T, X: Default> From<T> for Extended<T, X> {
     }
 }
 
-// Not derived: `flatten` buffers the whole object, which may be a snapshot of 100,000 nodes, and cannot read maps with
-// numeric keys. Here, only the added fields are buffered.
+// Not derived: `flatten` cannot read maps with numeric keys.
 impl<'de, T: Deserialize<'de>, X: DeserializeOwned> Deserialize<'de> for Extended<T, X> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut added = Map::new();
@@ -103,23 +99,21 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for FieldFilter<'_, A> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::feed::{ChangeEvent, FeedExtension};
+    use crate::Revision;
+    use crate::api::{NamespaceRollouts, RolloutDetails};
 
     #[test]
-    fn older_and_newer_releases_read_each_other() {
-        let read = |json: &str| serde_json::from_str::<Extended<ChangeEvent, FeedExtension>>(json);
-        let older = r#"{"revision":7,"changes":[]}"#;
-        let newer = r#"{"namespace_extensions":{"web":{"rollout_options":{"no_retry":true},"later":1}},
-            "revision":7,"later":[{}],"changes":[]}"#;
+    fn both_parts_are_read_from_one_object_with_numeric_keys_and_unknown_fields() {
+        let read = |json: &str| serde_json::from_str::<Extended<NamespaceRollouts, RolloutDetails>>(json);
+        let json =
+            r#"{"coded_reasons":{"7":{"code":"later","text":"why"}},"ns":"web","later":[{}],"rollouts":[]}"#;
 
-        assert_eq!(serde_json::to_string(&read(older).unwrap()).unwrap(), older);
+        let listed = read(json).unwrap();
+        assert_eq!(listed.inner, serde_json::from_str(json).unwrap());
+        assert_eq!(listed.extension.coded_reasons[&Revision(7)].text(), "why");
+        assert_eq!(read(&serde_json::to_string(&listed).unwrap()).unwrap(), listed);
 
-        let mut event = read(newer).unwrap();
-        assert_eq!(read(&serde_json::to_string(&event).unwrap()).unwrap(), event);
-        assert_eq!(event.inner, serde_json::from_str(newer).unwrap());
-        assert!(event.extension.take(&"web".parse().unwrap()).rollout_options.no_retry);
-
-        assert!(read(r#"{"revision":7}"#).is_err());
-        assert!(read(r#"{"revision":7,"changes":[],"namespace_extensions":3}"#).is_err());
+        assert!(read(r#"{"ns":"web"}"#).is_err());
+        assert!(read(r#"{"ns":"web","rollouts":[],"coded_reasons":3}"#).is_err());
     }
 }

@@ -8,7 +8,7 @@
 //! that no revision is missing.
 //!
 //! The same holds for [resources](crate::resource), unless the subscriber names their kind in the header
-//! [`RESOURCES`](crate::api::header::RESOURCES). Then they are in the [`FeedExtension`] of snapshots and changes.
+//! [`RESOURCES`](crate::api::header::RESOURCES). Then snapshots and changes have them.
 //!
 //! # Silent nodes
 //!
@@ -90,6 +90,9 @@ impl EventName {
 /// The whole state at one revision, restricted to the subscriber's namespaces. Replaces everything received
 /// before.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+// Generated clients use this name.
+#[schemars(rename = "SnapshotEventWithFeedExtension")]
+#[non_exhaustive]
 pub struct SnapshotEvent {
     /// The cluster that the member belongs to.
     pub cluster_id: ClusterId,
@@ -110,6 +113,18 @@ pub struct SnapshotEvent {
     /// All configuration entries, sorted by key. Only in the feed of the configuration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub config: Vec<ConfigEntry>,
+    /// Completes each [`Namespace`] in the event. One without an entry has the defaults from this revision on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub namespace_extensions: NamespaceExtensions,
+    /// All resources of the subscribed kinds.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub resources: Vec<Resource>,
+    /// Those of the event's nodes that are static, and so send no heartbeats.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub static_nodes: BTreeSet<NodeId>,
+    /// In a snapshot of the configuration, the keys to which the token limits it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub readable_prefixes: Option<ReadablePrefixes>,
 }
 
 impl SnapshotEvent {
@@ -128,12 +143,19 @@ impl SnapshotEvent {
             silent: Vec::new(),
             replaces: Vec::new(),
             config: Vec::new(),
+            namespace_extensions: BTreeMap::new(),
+            resources: Vec::new(),
+            static_nodes: BTreeSet::new(),
+            readable_prefixes: None,
         }
     }
 }
 
 /// All changes of one revision. Apply them together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+// Generated clients use this name.
+#[schemars(rename = "ChangeEventWithFeedExtension")]
+#[non_exhaustive]
 pub struct ChangeEvent {
     /// The revision after the changes.
     pub revision: Revision,
@@ -142,53 +164,46 @@ pub struct ChangeEvent {
     /// The changes of the configuration. Only in its feed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub config: Vec<ConfigChange>,
+    /// Completes each [`Namespace`] in the event. One without an entry has the defaults from this revision on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub namespace_extensions: NamespaceExtensions,
+    /// The created and changed resources of the subscribed kinds.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub resources: Vec<Resource>,
+    /// The deleted resources, also along with their namespace. None of them is in `resources`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deleted_resources: Vec<ResourceKey>,
+    /// Those of the event's nodes that are static, and so send no heartbeats.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub static_nodes: BTreeSet<NodeId>,
 }
 
 impl ChangeEvent {
-    /// Returns an event without changes of the configuration.
+    /// Returns an event with only these changes of namespaces and nodes.
     pub const fn new(revision: Revision, changes: Vec<Change>) -> Self {
-        Self { revision, changes, config: Vec::new() }
+        Self {
+            revision,
+            changes,
+            config: Vec::new(),
+            namespace_extensions: BTreeMap::new(),
+            resources: Vec::new(),
+            deleted_resources: Vec::new(),
+            static_nodes: BTreeSet::new(),
+        }
     }
 }
 
-/// The fields that [extend](crate::Extended) a [`SnapshotEvent`] or a [`ChangeEvent`] since release 0.4.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct FeedExtension {
-    /// Completes each [`Namespace`] in the event. One without an entry has the defaults from this revision on.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub namespace_extensions: BTreeMap<NamespaceName, NamespaceExtension>,
-    /// Resources of the subscribed kinds: all in a snapshot, the created and changed ones in a change.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub resources: Vec<Resource>,
-    /// Resources that a change deleted, also along with their namespace. None of them is in `resources`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub deleted_resources: Vec<ResourceKey>,
-    /// Those of the event's nodes that are static, and so send no heartbeats. Since release 0.10.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub static_nodes: BTreeSet<NodeId>,
-    /// In a snapshot of the configuration, the keys to which the token limits it. Since release 0.10.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub readable_prefixes: Option<ReadablePrefixes>,
+/// The extensions in an event, by the name of their namespace.
+pub type NamespaceExtensions = BTreeMap<NamespaceName, NamespaceExtension>;
+
+/// Collects the extensions for an event, and omits those that have only defaults.
+pub fn namespace_extensions(
+    entries: impl IntoIterator<Item = (NamespaceName, NamespaceExtension)>,
+) -> NamespaceExtensions {
+    entries.into_iter().filter(|(_, extension)| *extension != NamespaceExtension::default()).collect()
 }
 
-impl FeedExtension {
-    /// Removes and returns the extension of a namespace in the event.
-    pub fn take(&mut self, name: &NamespaceName) -> NamespaceExtension {
-        self.namespace_extensions.remove(name).unwrap_or_default()
-    }
-}
-
-/// Omits extensions that have only defaults.
-impl FromIterator<(NamespaceName, NamespaceExtension)> for FeedExtension {
-    fn from_iter<I: IntoIterator<Item = (NamespaceName, NamespaceExtension)>>(entries: I) -> Self {
-        let entries =
-            entries.into_iter().filter(|(_, extension)| *extension != NamespaceExtension::default());
-        Self { namespace_extensions: entries.collect(), ..Self::default() }
-    }
-}
-
-/// The properties of a [`Namespace`] since release 0.4. They change only together with its `mod_revision`, so the
+/// The properties of a [`Namespace`] that only the feed has. They change only together with its `mod_revision`, so the
 /// [`FeedDigest`] covers them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -211,6 +226,9 @@ impl NamespaceExtension {
 /// Reports the feed's position and the leader when there are no changes. Each stream has one at its start
 /// (after the snapshot, if there is one), and then one every five seconds without another event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+// Generated clients use this name.
+#[schemars(rename = "BookmarkEventWithBookmarkExtension")]
+#[non_exhaustive]
 pub struct BookmarkEvent {
     /// The cluster that the member belongs to.
     pub cluster_id: ClusterId,
@@ -228,30 +246,44 @@ pub struct BookmarkEvent {
     /// a change, and should request a snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<FeedDigest>,
+    /// As [`BookmarkEvent::digest`], for the subscribed resources.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resource_digest: Option<FeedDigest>,
+    /// As [`SnapshotEvent::readable_prefixes`], if a stream begins with this bookmark instead of a snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub readable_prefixes: Option<ReadablePrefixes>,
 }
 
 impl BookmarkEvent {
+    /// Returns a bookmark without digests.
+    pub fn new(
+        cluster_id: ClusterId,
+        revision: Revision,
+        member_id: MemberId,
+        leader: Option<MemberAddress>,
+    ) -> Self {
+        Self {
+            cluster_id,
+            revision,
+            member_id,
+            leader,
+            wants_report: false,
+            digest: None,
+            resource_digest: None,
+            readable_prefixes: None,
+        }
+    }
+
     /// Returns true if the member that sends the stream is the leader.
     pub fn is_from_leader(&self) -> bool {
         self.leader.as_ref().is_some_and(|leader| leader.id == self.member_id)
     }
 }
 
-/// The fields that [extend](crate::Extended) a [`BookmarkEvent`] since release 0.4.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct BookmarkExtension {
-    /// As [`BookmarkEvent::digest`], for the subscribed resources.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub resource_digest: Option<FeedDigest>,
-    /// As [`FeedExtension::readable_prefixes`], if a stream begins with this bookmark instead of a snapshot.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub readable_prefixes: Option<ReadablePrefixes>,
-}
-
 /// The last event of a stream: the member has lost its leader, or is not the leader any more. Connect again,
 /// to the new leader if one is given.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct LeaderEvent {
     /// The cluster that the member belongs to.
     pub cluster_id: ClusterId,
@@ -259,6 +291,13 @@ pub struct LeaderEvent {
     pub reason: String,
     /// The new leader, if the member knows it.
     pub leader: Option<MemberAddress>,
+}
+
+impl LeaderEvent {
+    /// Returns the event that ends a stream for this reason.
+    pub fn new(cluster_id: ClusterId, reason: String, leader: Option<MemberAddress>) -> Self {
+        Self { cluster_id, reason, leader }
+    }
 }
 
 /// One change to a namespace or a node.

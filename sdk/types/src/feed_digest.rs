@@ -36,7 +36,7 @@ impl FeedDigest {
         Self(mix(mix(!id.0) ^ mod_revision.0))
     }
 
-    /// Returns the part of a resource. Resources have a [separate sum](crate::feed::BookmarkExtension).
+    /// Returns the part of a resource. Resources have a [separate sum](crate::feed::BookmarkEvent::resource_digest).
     pub fn of_resource(key: &ResourceKey, mod_revision: Revision) -> Self {
         let bytes = key.kind.as_str().bytes().chain([0]).chain(key.name.as_str().bytes());
         Self(bytes.fold(mix(mod_revision.0), |hash, byte| mix(hash ^ u64::from(byte))))

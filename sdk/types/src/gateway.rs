@@ -189,6 +189,7 @@ pub enum GatewayStatus {
 
 /// A gateway or another reader of the routing data, as the answer of `gateway/list` has it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct Gateway {
     /// The gateway's name. For readers that cannot report, their address and program.
     pub name: GatewayName,
@@ -216,8 +217,27 @@ pub struct Gateway {
     pub nodes: Vec<NodeUse>,
 }
 
+impl Gateway {
+    /// Returns a gateway that is up to date, serves all namespaces, and has reported no stats.
+    pub fn new(name: GatewayName, status: GatewayStatus, revision: Revision) -> Self {
+        Self {
+            name,
+            status,
+            revision,
+            lag: 0,
+            namespaces: BTreeMap::new(),
+            requests_per_second: None,
+            uptime_seconds: None,
+            version: None,
+            heard_ms_ago: 0,
+            nodes: Vec::new(),
+        }
+    }
+}
+
 /// Answer of `gateway/wait`: whether every gateway routes by a revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct Propagation {
     /// The requested revision.
     pub revision: Revision,
@@ -229,8 +249,16 @@ pub struct Propagation {
     pub waiting_for: Vec<Delay>,
 }
 
+impl Propagation {
+    /// Returns the state of a wait, which is complete if it waits for no gateway.
+    pub fn new(revision: Revision, gateways: u64, waiting_for: Vec<Delay>) -> Self {
+        Self { revision, complete: waiting_for.is_empty(), gateways, waiting_for }
+    }
+}
+
 /// Answer of `node/drain`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct DrainProgress {
     /// The node after the request.
     pub node: Node,
@@ -242,6 +270,13 @@ pub struct DrainProgress {
     pub waiting_for: Vec<Delay>,
 }
 
+impl DrainProgress {
+    /// Returns the progress of a node that is not drained yet.
+    pub fn new(node: Node, waiting_for: Vec<Delay>) -> Self {
+        Self { node, drained: false, last_node: false, waiting_for }
+    }
+}
+
 /// A gateway that has not applied a change yet, or that still uses a draining node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Delay {
@@ -251,7 +286,7 @@ pub struct Delay {
     pub reason: String,
 }
 
-/// Problems of a gateway, and what it observes in rollouts. Releases before 0.4 neither send nor read them.
+/// Problems of a gateway, and what it observes in rollouts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Diagnostics {

@@ -91,7 +91,7 @@ pub use reason::Reason;
 pub use size::ByteSize;
 pub use split::{Share, Shares, Split};
 pub use time::{Timestamp, Wait};
-pub use view::{Namespace, Node, NodeExtension, NodeStatus};
+pub use view::{Namespace, Node, NodeStatus};
 
 /// A value was refused. The message gives the value and the rule that it breaks.
 ///

@@ -106,13 +106,13 @@ impl Report {
 impl LastReports {
     /// Takes the present list of gateways. `now` is the time since any fixed moment. Returns the rates between the last two
     /// reports of each gateway.
-    pub fn update(&mut self, gateways: &[Gateway], now: Duration) -> Rates {
+    pub fn update<'a>(&mut self, gateways: impl IntoIterator<Item = &'a Gateway>, now: Duration) -> Rates {
         let mut reports = BTreeMap::new();
         // A new leader knows the gateways before their first report.
         let has_reported = |gateway: &&Gateway| {
             gateway.status == GatewayStatus::Reporting && gateway.uptime_seconds.is_some()
         };
-        for gateway in gateways.iter().filter(has_reported) {
+        for gateway in gateways.into_iter().filter(has_reported) {
             let mut report = Report::new(gateway, now);
             // A gateway that was restarted counts from 0 again.
             if let Some(before) = self.0.remove(&gateway.name).filter(|before| before.uptime <= report.uptime)

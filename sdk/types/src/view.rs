@@ -43,6 +43,7 @@ impl fmt::Display for NodeStatus {
 
 /// A named pool of nodes: as a rule one service in one environment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct Namespace {
     /// Stays the same when the namespace is renamed; never reused.
     pub id: NamespaceId,
@@ -93,6 +94,7 @@ impl Namespace {
 
 /// One instance of a user's service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct Node {
     /// Identifies this registration. A node that registers again after it was removed gets a new id.
     pub id: NodeId,
@@ -137,17 +139,11 @@ pub struct Node {
     pub updated_at: Timestamp,
     /// The revision of that change. Requests with `if_revision` are compared with it.
     pub mod_revision: Revision,
-}
-
-/// The fields that the API has added to a [`Node`] since release 0.4; see [`Extended`](crate::Extended). The feed and
-/// `sync` do not have them.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct NodeExtension {
-    /// The node needs no heartbeats, and is always online. Gateways' health checks decide whether it gets traffic.
+    /// The node needs no heartbeats, and is always online. Gateways' health checks decide whether it gets traffic. Absent in
+    /// the feed, whose events list their [static nodes](crate::feed::SnapshotEvent::static_nodes).
     #[serde(rename = "static", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_static: bool,
-    /// The node is disabled, in maintenance or failing a check, in Nacos's or Consul's terms. Its `weight` is 0.
+    /// The node is disabled, in maintenance or failing a check, in Nacos's or Consul's terms. Its `weight` is 0. Absent in the feed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub not_serving: bool,
 }
@@ -180,6 +176,8 @@ impl Node {
             created_at,
             updated_at: created_at,
             mod_revision,
+            is_static: false,
+            not_serving: false,
         }
     }
 }

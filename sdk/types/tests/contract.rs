@@ -13,9 +13,8 @@ use kenger_types::api::{
     NodeDeregister, NodeDrain, NodeRegister, NodeUpdate, NodeWeight, RolloutDetails, RolloutPromote,
     RolloutRequest, RolloutSelect, SplitClear, SplitSet, path,
 };
-use kenger_types::cluster::{ClusterDetails, ClusterReplaces, ClusterStatus};
+use kenger_types::cluster::{ClusterReplaces, ClusterStatus};
 use kenger_types::config::ConfigEntry;
-use kenger_types::error::ErrorDetails;
 use kenger_types::feed::{BookmarkEvent, ChangeEvent, EventName, LeaderEvent, NodeCause, SnapshotEvent};
 use kenger_types::gateway::{
     DrainProgress, ForgetOutcome, Gateway, GatewayForget, GatewayReport, Propagation, WithDiagnostics,
@@ -161,10 +160,7 @@ fn gateway_bodies_follow_the_contract() {
 #[test]
 fn sync_and_cluster_bodies_follow_the_contract() {
     check::<NoBody, SyncEnvelope>("sync", path::SYNC);
-    check::<NoBody, Envelope<Extended<ClusterStatus, ClusterDetails>>>(
-        "cluster_status",
-        path::CLUSTER_STATUS,
-    );
+    check::<NoBody, Envelope<ClusterStatus>>("cluster_status", path::CLUSTER_STATUS);
     check::<ClusterReplaces, Envelope<Vec<ClusterId>>>("cluster_replaces", path::CLUSTER_REPLACES);
 }
 
@@ -252,7 +248,7 @@ fn the_contract_has_every_error_code() {
         assert!(seen.insert(body["error"].as_str().unwrap().to_owned()), "{code:?} occurs twice");
     }
     assert_eq!(seen.len(), 20, "one body for each code: {seen:?}");
-    assert_eq!(round_trip::<Extended<ApiError, ErrorDetails>>(&contract["coded"]), contract["coded"]);
+    assert_eq!(round_trip::<ApiError>(&contract["coded"]), contract["coded"]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kenger_types::api::RolloutStart;
+use kenger_types::api::RolloutRequest;
 use kenger_types::split::SplitRule;
 use kenger_types::{Share, TtlSeconds, Wait, parse};
 use serde_json::{from_value, json};
@@ -16,7 +16,7 @@ fn durations_have_one_syntax_in_text_and_json() {
         assert_eq!(from_value::<TtlSeconds>(json!(text)).unwrap().get(), 90);
 
         let body = json!({"ns": "web", "to": "v2", "step_seconds": text, "bake_seconds": null});
-        let start: RolloutStart = from_value(body).unwrap();
+        let start: RolloutRequest = from_value(body).unwrap();
         assert_eq!((start.step_seconds, start.bake_seconds), (Some(90), None));
     }
     assert_eq!(parse::duration("0.5"), Ok(Duration::from_millis(500)));

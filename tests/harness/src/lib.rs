@@ -21,7 +21,7 @@ pub use client::{
     TransportResponse, http_client, parse_response,
 };
 pub use cluster::Cluster;
-pub use kenger_testkit::{python, repository, run, skip};
+pub use kenger_testkit::{python, repository, run, skip, with};
 pub use machine::{BitFlip, Clocks, Disks, FsyncDelay, flip_bits};
 pub use member::{MemberId, free_ip};
 pub use network::{

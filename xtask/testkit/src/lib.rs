@@ -5,6 +5,7 @@
 mod poll;
 mod python;
 mod skip;
+mod with;
 
 pub use poll::Poller;
 pub use python::{PythonPackages, TEST_PYTHON, install_python, python, python_or_system, repository, run};

@@ -40,5 +40,7 @@ fn no_path(asked: &str, own: &str) -> ApiError {
     let message = format!(
         "No path to datacenter {asked:?}: this one is {own:?}; the members' setting `consul_datacenter` names it"
     );
-    ApiError { code: 500, ..ApiError::new(ErrorCode::InvalidArgument, message) }
+    let mut error = ApiError::new(ErrorCode::InvalidArgument, message);
+    error.code = 500;
+    error
 }

@@ -229,7 +229,7 @@ mod tests {
     fn responder(nodes: impl IntoIterator<Item = (String, i64)>) -> Responder {
         let node = |(id, (host, weight)): (u64, (String, i64))| {
             let port = 80.try_into().unwrap();
-            let node = Node::new(
+            let mut node = Node::new(
                 NodeId(id),
                 "Web".parse().unwrap(),
                 host.parse().unwrap(),
@@ -237,7 +237,8 @@ mod tests {
                 Timestamp::from_unix_ms(0),
                 Revision(1),
             );
-            Arc::new(Node { weight: weight.try_into().unwrap(), ..node })
+            node.weight = weight.try_into().unwrap();
+            Arc::new(node)
         };
         let pool = Pool { split: None, nodes: (0..).zip(nodes).map(node).collect() };
         Responder::new(vec!["kenger".parse().unwrap()], Arc::new(Fixed(Some(pool))))

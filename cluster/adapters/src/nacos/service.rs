@@ -102,7 +102,9 @@ impl Service {
 
     /// In Nacos, all errors about a service have the status 400.
     pub(super) fn error(&self, error: ErrorCode, what: &str) -> ApiError {
-        ApiError { code: 400, ..ApiError::new(error, format!("service {} {what}", self.grouped_name())) }
+        let mut error = ApiError::new(error, format!("service {} {what}", self.grouped_name()));
+        error.code = 400;
+        error
     }
 
     /// Returns the state for [`Service::info`]. A Dubbo interface also depends on the namespaces of its applications.

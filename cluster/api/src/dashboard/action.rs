@@ -6,7 +6,7 @@ use kenger_types::api::ResourceBatch;
 use kenger_types::policy::Policy;
 use kenger_types::resource::{Kind, ResourceKey};
 use kenger_types::route::{Restrictions, Route};
-use kenger_types::{ConfigKey, ErrorCode, NamespaceName, Node, Revision};
+use kenger_types::{ConfigKey, ErrorCode, NamespaceName, Revision};
 
 use super::service::{find, service};
 use crate::access::Caller;
@@ -62,8 +62,7 @@ pub(super) fn preview(
             let name = namespace_name(field("ns"))?;
             caller.check(&name)?;
             let record = find(state, &name)?;
-            let nodes =
-                state.nodes_of(record.id).map(|node| Node { held: state.is_held(node), ..node.view() });
+            let nodes = state.nodes_of(record.id).map(|node| state.node_view(node));
             let policy =
                 state.resource::<Policy>(name.as_str()).map(|policy| policy.value).unwrap_or_default();
             let service = service(state, record, viewer.now);

@@ -11,7 +11,7 @@ use kenger_page::{
 use kenger_types::policy::Policy;
 use kenger_types::resource::Kind;
 use kenger_types::route::Route;
-use kenger_types::{NamespaceName, Node, NodeStatus, Timestamp};
+use kenger_types::{NamespaceName, NodeStatus, Timestamp};
 
 use super::service::{find, is_flagged, matches, node_uses, service, service_with_events};
 use crate::access::{Access, Caller};
@@ -196,7 +196,7 @@ impl Page<'_> {
         let nodes = self.view.list(found, |node| {
             let found = uses.get(&node.id);
             ListedNode {
-                node: Node { held: state.is_held(node), ..node.view() },
+                node: state.node_view(node),
                 is_static: node.is_static,
                 is_not_serving: node.declared.is_not_serving,
                 in_flight: found.map(|it| it.in_flight).or(are_complete.then_some(0)),

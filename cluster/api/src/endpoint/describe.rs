@@ -5,8 +5,7 @@ use aide::openapi::{
     RequestBody, Response, Responses, SchemaObject,
 };
 use axum::http::Method;
-use kenger_types::error::ErrorDetails;
-use kenger_types::{ApiError, Extended};
+use kenger_types::ApiError;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Value, json};
 
@@ -29,7 +28,7 @@ pub(crate) struct Description<'a> {
 impl<'a> Description<'a> {
     pub(super) fn new(method: &'a Method, generator: &'a mut SchemaGenerator) -> Self {
         let error = Response {
-            content: content(JSON, generator.subschema_for::<Extended<ApiError, ErrorDetails>>()),
+            content: content(JSON, generator.subschema_for::<ApiError>()),
             ..response("An error. After a 500 or 504, a write may have been applied.")
         };
         let responses = Responses { default: Some(ReferenceOr::Item(error)), ..Responses::default() };

@@ -1,8 +1,8 @@
 //! Streams a page of the configuration, which can have 16 MiB.
 
 use axum::response::Response;
-use kenger_types::api::{ConfigPage, ConfigPageExtension};
-use kenger_types::{Envelope, Extended};
+use kenger_types::Envelope;
+use kenger_types::api::ConfigPage;
 use serde_json::json;
 
 use crate::endpoint::{Description, Reply};
@@ -19,6 +19,6 @@ impl Reply for Page {
     }
 
     fn describe(description: &mut Description<'_>) {
-        description.json_response::<Envelope<Extended<ConfigPage, ConfigPageExtension>>>();
+        description.json_response::<Envelope<ConfigPage>>();
     }
 }

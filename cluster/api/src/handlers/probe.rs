@@ -26,7 +26,7 @@ pub(crate) struct Readiness {
 
 /// Reports that the process runs, and what time it has.
 pub(crate) async fn health(api: &Api, _: &Authorized<role::Anyone>, _: Ignored) -> Result<Health> {
-    Ok(Health { status: "up".to_owned(), time: Some(api.member().wall_clock()) })
+    Ok(Health::new(api.member().wall_clock()))
 }
 
 /// Names the peer port, where a new member authenticates. It has no token or pin to do so here.

@@ -5,11 +5,11 @@ use kenger_cluster::backup::Backup;
 use kenger_cluster::state::audit::{AuditEvent, Retention};
 use kenger_cluster::state::{Command, Output};
 use kenger_types::cluster::{
-    ClusterDetails, ClusterReplaces, ClusterStatus, MemberAdd, MemberAddress, MemberProgress, MemberReplace,
-    MemberSelect, TransferLeader,
+    ClusterReplaces, ClusterStatus, MemberAdd, MemberAddress, MemberProgress, MemberReplace, MemberSelect,
+    TransferLeader,
 };
 use kenger_types::problem::ProblemList;
-use kenger_types::{ClusterId, ErrorCode, Extended, parse};
+use kenger_types::{ClusterId, ErrorCode, parse};
 
 use super::{At, Authorized, ReadQuery, Result, current_state, gateway, propose, read, role};
 use crate::access::Caller;
@@ -17,11 +17,7 @@ use crate::api::Api;
 use crate::error::HttpError;
 use crate::problems::{Sources, is_visible};
 
-pub(crate) async fn status(
-    api: &Api,
-    _: &Authorized<role::Read>,
-    (): (),
-) -> Result<Extended<ClusterStatus, ClusterDetails>> {
+pub(crate) async fn status(api: &Api, _: &Authorized<role::Read>, (): ()) -> Result<ClusterStatus> {
     Ok(api.member().cluster_status().await)
 }
 

@@ -234,7 +234,7 @@ pub(crate) async fn wait(
     let condition =
         || Condition { revision, namespace: namespace.clone(), draining: None, is_for_routes: routes };
     let (gateways, waiting_for) = until_met(api, condition, wait).await;
-    Ok(Propagation { revision, complete: waiting_for.is_empty(), gateways, waiting_for })
+    Ok(Propagation::new(revision, gateways, waiting_for))
 }
 
 /// Waits until all gateways meet the condition. Returns how many do, and the others.

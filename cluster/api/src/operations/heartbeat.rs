@@ -31,7 +31,7 @@ pub(crate) async fn batch(
 
     let _reservation = api.limits.reserve_heartbeat_nodes(caller, nodes.len())?;
     let outcomes = api.member().heartbeat(nodes).await?;
-    Ok(HeartbeatBatchAck { nodes: outcomes.into_iter().map(item).collect() })
+    Ok(HeartbeatBatchAck::new(outcomes.into_iter().map(item).collect()))
 }
 
 fn check_size(nodes: usize) -> Result<()> {
@@ -44,7 +44,7 @@ fn check_size(nodes: usize) -> Result<()> {
 fn item(outcome: HeartbeatOutcome) -> HeartbeatBatchItem {
     match outcome {
         HeartbeatOutcome::Alive { status, ttl_seconds } => {
-            HeartbeatBatchItem::Ok(HeartbeatAck { status, ttl_seconds })
+            HeartbeatBatchItem::Ok(HeartbeatAck::new(status, ttl_seconds))
         }
         HeartbeatOutcome::NotFound => HeartbeatBatchItem::NodeNotFound,
     }

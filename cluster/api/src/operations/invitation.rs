@@ -34,8 +34,7 @@ pub(crate) async fn redeem(
 
     let mut enrollment = Enrollment::default();
     enrollment.roles.clone_from(&invites);
-    enrollment.members =
-        api.member().cluster_status().await.inner.members.into_iter().map(|it| it.api).collect();
+    enrollment.members = api.member().cluster_status().await.members.into_iter().map(|it| it.api).collect();
     enrollment.https = certificates::acme_status(&state).enabled
         || !certificates::list(&state, &[], now).certificates.is_empty();
     if request.dry_run {

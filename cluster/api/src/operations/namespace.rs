@@ -62,7 +62,11 @@ pub(super) async fn change(api: &Api, caller: &Caller, command: Command) -> Resu
     let committed = propose(api, caller, command).await?;
     let namespace = match &committed.output {
         Output::Namespace(record) => with_counts(record, &api.member().state()),
-        Output::NamespaceDeleted(record, nodes) => Namespace { node_count: Some(*nodes), ..record.view() },
+        Output::NamespaceDeleted(record, nodes) => {
+            let mut deleted = record.view();
+            deleted.node_count = Some(*nodes);
+            deleted
+        }
         other => return Err(HttpError::unexpected(other)),
     };
     Ok(At::new(committed.revision, namespace))
@@ -70,7 +74,10 @@ pub(super) async fn change(api: &Api, caller: &Caller, command: Command) -> Resu
 
 fn with_counts(record: &NamespaceRecord, state: &Registry) -> Namespace {
     let (nodes, online) = state.counts(record.id);
-    Namespace { node_count: Some(nodes), online_count: Some(online), ..record.view() }
+    let mut namespace = record.view();
+    namespace.node_count = Some(nodes);
+    namespace.online_count = Some(online);
+    namespace
 }
 
 fn key(id: Option<NamespaceId>, name: Option<NamespaceName>) -> Result<NamespaceKey> {

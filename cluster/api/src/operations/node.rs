@@ -17,11 +17,10 @@ use kenger_types::api::{
 use kenger_types::gateway::DrainProgress;
 use kenger_types::log::THROTTLED;
 use kenger_types::{
-    Extended, Host, Metadata, NamespaceName, Node, NodeExtension, NodeId, NodeStatus, Revision, Timestamp,
-    Weight, parse,
+    Host, Metadata, NamespaceName, Node, NodeId, NodeStatus, Revision, Timestamp, Weight, parse,
 };
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::versions::Versions;
@@ -31,7 +30,14 @@ use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
 
-type NodeView = Extended<Node, NodeExtension>;
+/// A node with the fields that the feed lacks.
+#[derive(Serialize, JsonSchema)]
+// Generated clients use this name.
+#[schemars(rename = "NodeWithNodeExtension", description = "")]
+pub(crate) struct NodeView {
+    #[serde(flatten)]
+    pub(crate) node: Node,
+}
 
 const STATIC_WITH_TTL: &str = "must not be set for a static node, which never expires";
 /// A stale read does without the times of heartbeats unless the leader reports them this quickly.
@@ -70,14 +76,17 @@ pub(crate) async fn list(
         let nodes = select(&state, &filter, query.status, query.version.as_deref());
         List::new(nodes.into_iter().map(move |node| {
             let mut view = view(&state, &node);
-            view.inner.last_heartbeat = last_heartbeat(&member, &node, last_heard.get(&node.id).copied());
+            view.node.last_heartbeat = last_heartbeat(&member, &node, last_heard.get(&node.id).copied());
             view
         }))
     }))
 }
 
-fn view(state: &Registry, node: &NodeRecord) -> NodeView {
-    Extended { inner: Node { held: state.is_held(node), ..node.view() }, extension: node.extension() }
+fn view(state: &Registry, record: &NodeRecord) -> NodeView {
+    let mut node = state.node_view(record);
+    node.is_static = record.is_static;
+    node.not_serving = record.declared.is_not_serving;
+    NodeView { node }
 }
 
 fn select(
@@ -297,12 +306,9 @@ pub(crate) async fn drain(
             progress = gateway::until_met(api, condition, wait) => progress,
         };
     }
-    let progress = DrainProgress {
-        node: node.view(),
-        drained: draining && waiting_for.is_empty(),
-        last_node: is_last(),
-        waiting_for,
-    };
+    let mut progress = DrainProgress::new(node.view(), waiting_for);
+    progress.drained = draining && progress.waiting_for.is_empty();
+    progress.last_node = is_last();
     Ok(At::new(committed.revision, progress))
 }
 

@@ -55,12 +55,15 @@ impl Pools {
     fn pool(&self, namespace: &NamespaceRecord) -> Pool {
         let folded = FoldedWeights::new(&self.state, namespace);
         let default_path = namespace.health_path.clone();
-        let nodes = self.state.candidates_of(namespace.id).into_iter().map(move |node| SyncNode {
-            host: node.host.clone(),
-            port: node.port,
-            weight: folded.as_ref().map_or_else(|| node.weight(), |folded| folded.of(node.id)),
-            health_path: node.health_path.as_ref().unwrap_or(&default_path).clone(),
-            metadata: node.metadata.clone(),
+        let nodes = self.state.candidates_of(namespace.id).into_iter().map(move |node| {
+            let mut view = SyncNode::new(
+                node.host.clone(),
+                node.port,
+                folded.as_ref().map_or_else(|| node.weight(), |folded| folded.of(node.id)),
+                node.health_path.as_ref().unwrap_or(&default_path).clone(),
+            );
+            view.metadata = node.metadata.clone();
+            view
         });
         Pool {
             name: namespace.name.clone(),

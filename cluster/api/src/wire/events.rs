@@ -1,12 +1,14 @@
 //! Encodes the change feed as server-sent events.
 
+use std::collections::BTreeSet;
+
 use axum::body::Bytes;
 use kenger_cluster::state::{ConfigEffect, ResourceEffect, State as Registry};
 use kenger_cluster::{FeedEvent, FeedFilter};
 use kenger_types::feed::{
-    BookmarkEvent, BookmarkExtension, Change, ChangeEvent, EventName, FeedExtension, LeaderEvent,
+    self, BookmarkEvent, Change, ChangeEvent, EventName, LeaderEvent, NamespaceExtensions,
 };
-use kenger_types::{ClusterId, Extended, Revision};
+use kenger_types::{ClusterId, Revision};
 use serde::Serialize;
 
 use super::response::write_json;
@@ -28,48 +30,55 @@ fn changes(event: &FeedEvent, filter: &FeedFilter) -> Bytes {
     out.extend_from_slice(format!(r#"{{"revision":{revision},"changes":"#).as_bytes());
     list(event.changes.iter().filter(|change| filter.wants(change.namespace())), &mut out);
 
-    let mut wanted = event.extension.clone();
-    wanted.namespace_extensions.retain(|name, _| filter.wants(name));
-    for change in event.changes.iter().filter(|change| !filter.wants(change.namespace())) {
-        if let Change::NodePut { node, .. } = change {
-            wanted.static_nodes.remove(&node.id);
-        }
-    }
+    let mut extensions = event.namespace_extensions.clone();
+    extensions.retain(|name, _| filter.wants(name));
+    namespace_extensions(&extensions, &mut out);
+
+    let mut put = Vec::new();
+    let mut deleted = Vec::new();
     for effect in event.resources.iter().filter(|effect| filter.wants_resource(effect.record())) {
         match effect {
-            ResourceEffect::Put { after, .. } => wanted.resources.push(filter.feed_view(after)),
-            ResourceEffect::Deleted(before) => wanted.deleted_resources.push(before.key.clone()),
+            ResourceEffect::Put { after, .. } => put.push(filter.feed_view(after)),
+            ResourceEffect::Deleted(before) => deleted.push(&before.key),
         }
     }
-    extension(&wanted, &mut out);
+    optional_list("resources", put, &mut out);
+    optional_list("deleted_resources", deleted, &mut out);
+
+    let mut static_nodes = event.static_nodes.clone();
+    for change in event.changes.iter().filter(|change| !filter.wants(change.namespace())) {
+        if let Change::NodePut { node, .. } = change {
+            static_nodes.remove(&node.id);
+        }
+    }
+    optional_list("static_nodes", static_nodes, &mut out);
     out.push(b'}');
     end(out)
 }
 
-/// Appends the fields of an extension to an open object.
-fn extension(extension: &FeedExtension, out: &mut Vec<u8>) {
-    if !extension.namespace_extensions.is_empty() {
+/// Appends the field to an open object, unless it is empty.
+fn namespace_extensions(extensions: &NamespaceExtensions, out: &mut Vec<u8>) {
+    if !extensions.is_empty() {
         out.extend_from_slice(br#","namespace_extensions":"#);
-        write_json(&extension.namespace_extensions, out);
+        write_json(extensions, out);
     }
-    if !extension.resources.is_empty() {
-        out.extend_from_slice(br#","resources":"#);
-        write_json(&extension.resources, out);
-    }
-    if !extension.deleted_resources.is_empty() {
-        out.extend_from_slice(br#","deleted_resources":"#);
-        write_json(&extension.deleted_resources, out);
-    }
-    if !extension.static_nodes.is_empty() {
-        out.extend_from_slice(br#","static_nodes":"#);
-        write_json(&extension.static_nodes, out);
+}
+
+/// Appends a field to an open object, unless its list is empty.
+fn optional_list(name: &str, items: impl IntoIterator<Item = impl Serialize>, out: &mut Vec<u8>) {
+    let mut items = items.into_iter().peekable();
+    if items.peek().is_some() {
+        out.extend_from_slice(format!(r#","{name}":"#).as_bytes());
+        list(items, out);
     }
 }
 
 fn config_change(event: &FeedEvent) -> Bytes {
-    let config = event.config.iter().map(ConfigEffect::view).collect();
+    let mut change = ChangeEvent::new(event.revision, Vec::new());
+    change.config = event.config.iter().map(ConfigEffect::view).collect();
+
     let mut out = head(EventName::Change, Some(event.revision), 512);
-    write_json(&ChangeEvent { config, ..ChangeEvent::new(event.revision, Vec::new()) }, &mut out);
+    write_json(&change, &mut out);
     end(out)
 }
 
@@ -88,19 +97,13 @@ pub(crate) fn snapshot(cluster_id: ClusterId, state: &Registry, filter: &FeedFil
     out.extend_from_slice(br#","nodes":"#);
     list(listed().map(|node| node.view()), &mut out);
 
-    let mut wanted: FeedExtension = namespaces().map(|it| (it.name.clone(), it.extension())).collect();
-    wanted.resources = filter.resources(state).map(|record| filter.feed_view(record)).collect();
-    wanted.static_nodes = listed().filter(|node| node.is_static).map(|node| node.id).collect();
-    extension(&wanted, &mut out);
-
-    if expired().next().is_some() {
-        out.extend_from_slice(br#","silent":"#);
-        list(expired().map(|node| node.view()), &mut out);
-    }
-    if !state.replaced_clusters().is_empty() {
-        out.extend_from_slice(br#","replaces":"#);
-        list(state.replaced_clusters().iter(), &mut out);
-    }
+    let extensions = namespaces().map(|namespace| (namespace.name.clone(), namespace.extension()));
+    namespace_extensions(&feed::namespace_extensions(extensions), &mut out);
+    optional_list("resources", filter.resources(state).map(|record| filter.feed_view(record)), &mut out);
+    let static_nodes: BTreeSet<_> = listed().filter(|node| node.is_static).map(|node| node.id).collect();
+    optional_list("static_nodes", static_nodes, &mut out);
+    optional_list("silent", expired().map(|node| node.view()), &mut out);
+    optional_list("replaces", state.replaced_clusters(), &mut out);
     if filter.is_config() {
         out.extend_from_slice(br#","config":"#);
         let wanted = state.config().filter(|record| filter.wants_key(&record.key));
@@ -114,7 +117,7 @@ pub(crate) fn snapshot(cluster_id: ClusterId, state: &Registry, filter: &FeedFil
     end(out)
 }
 
-pub(crate) fn bookmark(event: &Extended<BookmarkEvent, BookmarkExtension>) -> Bytes {
+pub(crate) fn bookmark(event: &BookmarkEvent) -> Bytes {
     let mut out = head(EventName::Bookmark, Some(event.revision), 256);
     write_json(event, &mut out);
     end(out)
@@ -206,7 +209,7 @@ mod tests {
 
     #[test]
     fn the_last_event_of_a_stream_has_no_id() {
-        let event = LeaderEvent { cluster_id: ClusterId(1), reason: "two\nlines".to_owned(), leader: None };
+        let event = LeaderEvent::new(ClusterId(1), "two\nlines".to_owned(), None);
         assert_eq!(data::<LeaderEvent>(&leader(&event), "event: leader\ndata: "), event);
     }
 }

@@ -1,6 +1,5 @@
 //! Starts of rollouts, with their plans, options and limits, and conditional promotions.
 
-use kenger_types::api::RolloutStart;
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -78,8 +77,7 @@ async fn default_steps_follow_the_traffic_of_the_namespace_and_the_capacity_of_t
         assert_eq!(first_step(json!({})).await, expected, "{per_minute} requests per minute");
     }
 
-    let released_client = RolloutStart::new("web".parse().unwrap(), "v2".parse().unwrap());
-    assert_eq!(first_step(json!(released_client)).await, 1);
+    assert_eq!(first_step(json!({"steps": [1, 100]})).await, 1);
     assert_eq!(first_step(json!({"manual": true})).await, 1);
 
     register(&server, "web", 2, "v2", 100).await;

@@ -199,16 +199,16 @@ mod tests {
     #[test]
     fn a_later_change_disables_the_button_until_the_box_is_ticked() {
         let viewer = Viewer { may_edit: true, ..Viewer::reader(Language::English) };
-        let entry = ConfigEntry {
-            id: ConfigId(1),
-            key: "app".parse().unwrap(),
-            value: "theirs".into(),
-            value_type: ValueType::Str,
-            description: "".parse().unwrap(),
-            created_at: Timestamp::from_unix_ms(0),
-            updated_at: Timestamp::from_unix_ms(0),
-            mod_revision: Revision(7),
-        };
+        let mut entry = ConfigEntry::new(
+            ConfigId(1),
+            "app".parse().unwrap(),
+            "theirs".into(),
+            ValueType::Str,
+            Timestamp::from_unix_ms(0),
+            Revision(7),
+        );
+        entry.description = "".parse().unwrap();
+        entry.updated_at = Timestamp::from_unix_ms(0);
 
         for action in ["config", "delete-config"] {
             for (opened, ticked, is_disabled) in

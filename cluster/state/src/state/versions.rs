@@ -9,12 +9,20 @@ use kenger_types::rollout::RolloutState;
 use kenger_types::split::OTHER_VERSIONS;
 use kenger_types::standing::Standings;
 use kenger_types::version_check::VersionCheck;
-use kenger_types::{Invalid, NamespaceId, NamespaceName, NodeStatus, ServiceVersion};
+use kenger_types::{Invalid, NamespaceId, NamespaceName, Node, NodeStatus, ServiceVersion};
 
 use super::State;
 use crate::record::NamespaceRecord;
+use crate::record::NodeRecord;
 
 impl State {
+    /// Returns the [view](NodeRecord::view) of a node, with `held`.
+    pub fn node_view(&self, record: &NodeRecord) -> Node {
+        let mut node = record.view();
+        node.held = self.is_held(record);
+        node
+    }
+
     /// Returns the versions that have online nodes, with the total weight of these.
     pub fn version_weights(&self, id: NamespaceId) -> BTreeMap<ServiceVersion, u64> {
         let mut weights = BTreeMap::new();

@@ -1,5 +1,6 @@
 //! Applies valid and invalid events to a view.
 
+use kenger_testkit::with;
 use kenger_types::feed::NodeCause;
 
 use super::*;
@@ -11,20 +12,14 @@ fn view() -> RegistryView {
     view
 }
 
-fn apply_snapshot(
-    view: &mut RegistryView,
-    event: impl Into<Extended<SnapshotEvent, FeedExtension>>,
-) -> Result<(), ApplyError> {
-    view.apply_snapshot(event.into(), &mut Touched::default())
+fn apply_snapshot(view: &mut RegistryView, event: SnapshotEvent) -> Result<(), ApplyError> {
+    view.apply_snapshot(event, &mut Touched::default())
 }
 
 /// Applies a change and returns the names of the namespaces that it touched.
-fn apply_change(
-    view: &mut RegistryView,
-    event: impl Into<Extended<ChangeEvent, FeedExtension>>,
-) -> Result<Vec<String>, ApplyError> {
+fn apply_change(view: &mut RegistryView, event: ChangeEvent) -> Result<Vec<String>, ApplyError> {
     let mut touched = Touched::default();
-    view.apply_change(event.into(), &mut touched)?;
+    view.apply_change(event, &mut touched)?;
     let Touched::Some(namespaces) = touched else { return Ok(vec!["all".to_owned()]) };
     Ok(namespaces.keys().map(ToString::to_string).collect())
 }
@@ -46,7 +41,7 @@ fn a_snapshot_replaces_everything() {
 #[test]
 fn events_of_an_unrelated_cluster_change_nothing() {
     let mut view = view();
-    let foreign = SnapshotEvent { cluster_id: ClusterId(99), ..snapshot(50, &[], Vec::new()) };
+    let foreign = with!(snapshot(50, &[], Vec::new()), cluster_id = ClusterId(99));
     let rejected = apply_snapshot(&mut view, foreign);
     assert_eq!(rejected, Err(ApplyError::ForeignCluster { expected: CLUSTER, found: ClusterId(99) }));
     assert_eq!(ports(&view, "demo"), Some(vec![1]));
@@ -152,11 +147,12 @@ fn rollout_options_last_until_their_namespace_changes_and_survive_in_the_cache()
         |view: &RegistryView| view.namespace(&"demo".parse().unwrap()).unwrap().rollout_options().no_retry;
     let put_namespace =
         |revision| change(revision, vec![Change::NamespacePut { namespace: namespace("demo") }]);
-    let extension = r#"{"namespace_extensions": {"demo": {"rollout_options": {"no_retry": true}}}}"#;
-    let extension = serde_json::from_str(extension).unwrap();
+    let mut with_options = put_namespace(11);
+    let extensions = r#"{"demo": {"rollout_options": {"no_retry": true}}}"#;
+    with_options.namespace_extensions = serde_json::from_str(extensions).unwrap();
 
     let mut original = view();
-    apply_change(&mut original, Extended { inner: put_namespace(11), extension }).unwrap();
+    apply_change(&mut original, with_options).unwrap();
     apply_change(&mut original, change(12, vec![put(node("demo", 2, 100))])).unwrap();
     assert!(no_retry(&original));
 

@@ -1,7 +1,6 @@
 //! Online nodes whose address stops accepting connections, and then responds again.
 
-use kenger_types::feed::FeedExtension;
-use kenger_types::{ClusterId, Extended, NodeId};
+use kenger_types::{ClusterId, NodeId};
 
 use super::*;
 use crate::clock::wall_clock_now;
@@ -35,12 +34,12 @@ impl Sim {
 
 /// Returns a node of the namespace `other` that has just registered.
 fn rival(host: &str, port: u16) -> Node {
-    Node {
-        id: NodeId(99),
-        host: host.parse().unwrap(),
-        created_at: wall_clock_now(),
-        ..node("other", port, 100)
-    }
+    with!(
+        node("other", port, 100),
+        id = NodeId(99),
+        host = host.parse().unwrap(),
+        created_at = wall_clock_now()
+    )
 }
 
 #[tokio::test(start_paused = true)]
@@ -198,7 +197,7 @@ async fn a_restarted_node_has_one_ttl_to_register_with_a_restored_registry() {
     sim.take_over(&[1], &REFUSED).await;
     let mut event = snapshot(900, &[], Vec::new());
     event.replaces = vec![std::mem::replace(&mut event.cluster_id, ClusterId(99))];
-    sim.router.apply([FeedUpdate::Snapshot(event.into())]).unwrap();
+    sim.router.apply([FeedUpdate::Snapshot(event)]).unwrap();
 
     sim.pass(29 * SECOND).await;
     assert_eq!(sim.ports(), [1]);
@@ -216,7 +215,7 @@ async fn the_ended_nodes_in_a_cache_of_release_0_7_are_doubted() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_registers_before_it_listens_waits_for_no_heartbeat() {
     let mut sim = Sim::running(&[1, 2]).await;
-    sim.apply(vec![put(node("demo", 3, 100)), put(Node { id: NodeId(4), ..node("demo", 2, 100) })]);
+    sim.apply(vec![put(node("demo", 3, 100)), put(with!(node("demo", 2, 100), id = NodeId(4)))]);
     sim.take_over(&[2, 3, 4], &REFUSED).await;
     assert_eq!(sim.ports(), [1, 2, 3]);
 }
@@ -390,8 +389,8 @@ async fn checks_alone_decide_about_a_static_node_while_the_registry_is_down() {
             [(MISSING, true), (CheckResult::Status(302), true), (GOOD, true), (REFUSED, false)]
         {
             let mut sim = Sim::running(&[1]).await;
-            let mut event: Extended<_, FeedExtension> = change(11, vec![put(node("demo", 1, 100))]).into();
-            event.extension.static_nodes.insert(NodeId(1));
+            let mut event = change(11, vec![put(node("demo", 1, 100))]);
+            event.static_nodes.insert(NodeId(1));
             sim.router.apply([FeedUpdate::Change(event)]).unwrap();
 
             sim.replace(meanwhile.clone(), then.clone()).await;
@@ -403,8 +402,8 @@ async fn checks_alone_decide_about_a_static_node_while_the_registry_is_down() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restarted_static_node_gets_its_share_beside_others_also_after_a_start_from_the_cache() {
-    let mut event: Extended<_, FeedExtension> = snapshot(10, &["demo"], equal(&[1, 2, 3])).into();
-    event.extension.static_nodes.insert(NodeId(1));
+    let mut event = snapshot(10, &["demo"], equal(&[1, 2, 3]));
+    event.static_nodes.insert(NodeId(1));
     let earlier = Sim::new(Vec::new());
     earlier.router.apply([FeedUpdate::Snapshot(event)]).unwrap();
 

@@ -15,7 +15,7 @@ fn with_canary(percent: u16) -> String {
 fn rollout_in(state: RolloutState, percent: u16) -> Change {
     let Change::NamespacePut { namespace } = rollout(&with_canary(percent), "") else { unreachable!() };
     let rollout = namespace.rollout.as_deref().map(|it| Arc::new(Rollout { state, ..it.clone() }));
-    Change::NamespacePut { namespace: Namespace { rollout, ..namespace } }
+    Change::NamespacePut { namespace: with!(namespace, rollout = rollout) }
 }
 
 /// Each way to decide about v2, with its share in percent.
@@ -81,7 +81,7 @@ async fn without_automatic_rollouts_a_new_version_without_a_share_is_no_fallback
         sim.respond(&[1], REFUSED).await;
         assert_eq!(sim.ports(), [1], "{decision:?}");
 
-        sim.apply(vec![put(Node { weight: kenger_types::Weight::ZERO, ..versioned(1) })]);
+        sim.apply(vec![put(with!(versioned(1), weight = kenger_types::Weight::ZERO))]);
         assert_eq!(sim.table("demo").serving, Serving::Unavailable(NoNodeReason::OnlyStandby));
     }
 }
@@ -91,7 +91,7 @@ async fn stable_keeps_its_share_without_heartbeats_and_on_a_new_gateway() {
     for (decision, percent) in decisions() {
         for status in [NodeStatus::Online, NodeStatus::Offline] {
             let mut sim = Sim::new(Vec::new());
-            sim.apply(vec![decision.clone(), put(Node { status, ..versioned(1) }), put(versioned(10))]);
+            sim.apply(vec![decision.clone(), put(with!(versioned(1), status = status)), put(versioned(10))]);
             assert_eq!(sim.canary_percent(), percent, "{status:?} after {decision:?}");
 
             for result in [BROKEN, GOOD] {
@@ -195,7 +195,7 @@ async fn a_side_without_a_share_can_be_picked_unless_it_was_rejected() {
         assert_eq!(sim.sides(), [Some(1), canary], "{state}");
     }
 
-    sim.apply(vec![put(Node { draining_weight: Some(versioned(1).weight), ..versioned(1) })]);
+    sim.apply(vec![put(with!(versioned(1), draining_weight = Some(versioned(1).weight)))]);
     assert_eq!(sim.sides(), [None, Some(10)]);
 }
 
@@ -221,7 +221,7 @@ async fn a_local_stop_lasts_until_the_rollout_ends() {
 fn report_failure(port: u16) -> Change {
     let node = versioned(port);
     let metadata = serde_json::json!({"version": node.metadata.version(), "kenger.unhealthy": "true"});
-    put(Node { metadata: serde_json::from_value(metadata).unwrap(), ..node })
+    put(with!(node, metadata = serde_json::from_value(metadata).unwrap()))
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,7 @@
 use super::*;
 
 fn named(port: u16) -> Node {
-    Node { host: "web".parse().unwrap(), ..node("demo", port, 100) }
+    with!(node("demo", port, 100), host = "web".parse().unwrap())
 }
 
 impl Sim {
@@ -62,7 +62,7 @@ async fn a_lost_address_is_retired_but_a_drain_waits_for_its_requests() {
     sim.resolve(&["127.0.1.2"]).await;
     assert_eq!(requests.each_ref().map(|request| request.endpoint.is_live()), [false, true]);
 
-    sim.apply(vec![put(Node { draining_weight: Some(named(1).weight), ..named(1) })]);
+    sim.apply(vec![put(with!(named(1), draining_weight = Some(named(1).weight)))]);
     assert_eq!(Vec::from_iter(sim.router.draining().iter().map(|(_, node)| node.in_flight)), [2]);
     drop(requests);
     assert!(sim.router.draining().is_empty());
@@ -75,7 +75,7 @@ async fn a_draining_node_is_reported_once_only_streams_are_left() {
     let [mut stream, request] = ["127.0.1.1", "127.0.1.2"].map(|ip| InFlight::new(sim.endpoint_at(ip), 0));
     stream.mark_as_stream();
 
-    sim.apply(vec![put(Node { draining_weight: Some(named(1).weight), ..named(1) })]);
+    sim.apply(vec![put(with!(named(1), draining_weight = Some(named(1).weight)))]);
     assert_eq!(sim.router.streaming_nodes(10), []);
     drop(request);
     assert_eq!(sim.router.streaming_nodes(10), [named(1).id]);
@@ -89,7 +89,7 @@ async fn a_draining_node_is_reported_once_only_streams_are_left() {
 #[tokio::test(start_paused = true)]
 async fn a_new_address_revives_an_online_node_but_not_a_lost_one() {
     for (status, serves) in [(NodeStatus::Online, true), (NodeStatus::Offline, false)] {
-        let sim = Sim { dead: vec![1], ..Sim::new(vec![Node { status, ..named(1) }]) };
+        let sim = Sim { dead: vec![1], ..Sim::new(vec![with!(named(1), status = status)]) };
         sim.resolve(&["127.0.1.1"]).await;
         sim.refuse("127.0.1.1");
         sim.resolve(&["127.0.1.2"]).await;

@@ -1,7 +1,7 @@
 //! Routes keep their service while namespaces are renamed.
 
 use kenger_types::resource::{Resource, ResourceKey};
-use kenger_types::{Extended, NamespaceId, Timestamp};
+use kenger_types::{NamespaceId, Timestamp};
 use serde_json::json;
 
 use super::*;
@@ -10,16 +10,15 @@ use super::*;
 fn name_namespaces(sim: &mut Sim, names: [&str; 2]) {
     sim.revision += 1;
     let nodes = names.iter().zip(1..).map(|(name, port)| node(name, port, 100)).collect();
-    let mut event: Extended<_, kenger_types::feed::FeedExtension> =
-        snapshot(sim.revision, &names, nodes).into();
+    let mut event = snapshot(sim.revision, &names, nodes);
 
-    for (namespace, id) in event.inner.namespaces.iter_mut().zip(1..) {
+    for (namespace, id) in event.namespaces.iter_mut().zip(1..) {
         namespace.id = NamespaceId(id);
         let key =
             ResourceKey { kind: "route".parse().unwrap(), name: format!("{id}.test/").parse().unwrap() };
         let spec = json!({"namespace": namespace.name}).try_into().unwrap();
         let route = Resource::new(key, None, spec, Timestamp::from_unix_ms(0), Revision(sim.revision));
-        event.extension.resources.push(route);
+        event.resources.push(route);
     }
     sim.router.apply([FeedUpdate::Snapshot(event)]).unwrap();
 }

@@ -1,6 +1,6 @@
 //! Nodes without heartbeats, and nodes that have not registered with a new registry yet.
 
-use kenger_types::feed::{NodeCause, SnapshotEvent};
+use kenger_types::feed::NodeCause;
 use kenger_types::{ClusterId, Timestamp};
 
 use super::*;
@@ -26,8 +26,7 @@ async fn nodes_that_cannot_reach_the_registry_serve_while_they_respond() {
     let checked = sim.pass(300 * SECOND).await;
     assert_eq!(sim.ports(), [1, 2], "another process may listen there now");
     assert!(!checked.contains(&3) && checked.contains(&1));
-    let back =
-        |port| put(Node { id: kenger_types::NodeId(100 + u64::from(port)), ..node("demo", port, 100) });
+    let back = |port| put(with!(node("demo", port, 100), id = kenger_types::NodeId(100 + u64::from(port))));
     sim.apply(vec![back(1)]);
     assert_eq!(sim.ports(), [1], "it has half of the weight that is alive");
     sim.apply(vec![back(2), back(3)]);
@@ -80,11 +79,11 @@ async fn nodes_that_were_replaced_one_after_another_get_nothing_although_their_a
     // Each goes offline 25 seconds after the next one has registered.
     let second = |seconds: u16| Timestamp::from_unix_ms(u64::from(seconds) * 1_000);
     for port in 1..=5 {
-        sim.apply(vec![put(Node {
-            created_at: second(60 * port),
-            updated_at: second(60 * port + 85),
-            ..offline(port)
-        })]);
+        sim.apply(vec![put(with!(
+            offline(port),
+            created_at = second(60 * port),
+            updated_at = second(60 * port + 85)
+        ))]);
         sim.pass(10 * SECOND).await;
         assert_eq!(sim.ports(), [9]);
     }
@@ -140,7 +139,7 @@ async fn a_silent_node_is_removed_when_it_deregisters() {
     sim.apply([2, 3].map(expired).into());
     assert_eq!((sim.ports(), sim.router.copy().unwrap().into_snapshot().silent.len()), (vec![2], 1));
     // A change of a silent node registers and expires it in one revision.
-    sim.apply(vec![put(Node { weight: 7.try_into().unwrap(), ..offline(2) }), expired(2)]);
+    sim.apply(vec![put(with!(offline(2), weight = 7.try_into().unwrap())), expired(2)]);
     assert_eq!((sim.ports(), sim.router.node_healths(&demo()).unwrap()[0].node.weight.get()), (vec![2], 7));
 }
 
@@ -154,7 +153,7 @@ async fn silent_nodes_of_a_snapshot_serve_after_a_restart() {
         dead: Vec::new(),
         revision: 20,
     };
-    sim.router.apply([FeedUpdate::Snapshot(event.into())]).unwrap();
+    sim.router.apply([FeedUpdate::Snapshot(event)]).unwrap();
     assert_eq!(sim.ports(), [1, 2, 3]);
     sim.pass(10 * SECOND).await;
     assert_eq!(sim.ports(), [1, 3]);
@@ -171,17 +170,17 @@ async fn nodes_that_have_not_registered_with_a_new_registry_yet_are_silent() {
         event.cluster_id = ClusterId(99);
         event
     };
-    assert!(sim.router.apply([FeedUpdate::Snapshot(new(900, Vec::new()).into())]).is_err());
-    let event = SnapshotEvent { replaces: vec![CLUSTER], ..new(900, Vec::new()) };
-    sim.router.apply([FeedUpdate::Snapshot(event.into())]).unwrap();
+    assert!(sim.router.apply([FeedUpdate::Snapshot(new(900, Vec::new()))]).is_err());
+    let event = with!(new(900, Vec::new()), replaces = vec![CLUSTER]);
+    sim.router.apply([FeedUpdate::Snapshot(event)]).unwrap();
     assert_eq!((sim.ports(), sim.router.position().unwrap().0), (vec![1, 2], ClusterId(99)));
     assert!(sim.reason(1).unwrap().contains("not registered yet"));
-    sim.router.apply([FeedUpdate::Snapshot(new(901, Vec::new()).into())]).unwrap();
+    sim.router.apply([FeedUpdate::Snapshot(new(901, Vec::new()))]).unwrap();
     assert_eq!(sim.ports(), [1, 2], "another snapshot makes no difference");
     let registered = vec![Change::NamespacePut { namespace: namespace("demo") }, put(node("demo", 1, 100))];
-    sim.router.apply([FeedUpdate::Change(change(902, registered).into())]).unwrap();
+    sim.router.apply([FeedUpdate::Change(change(902, registered))]).unwrap();
     assert_eq!((sim.ports(), sim.reason(1)), (vec![1], None), "the registered nodes have half of the weight");
-    sim.router.apply([FeedUpdate::Change(change(903, vec![put(node("demo", 2, 100))]).into())]).unwrap();
+    sim.router.apply([FeedUpdate::Change(change(903, vec![put(node("demo", 2, 100))]))]).unwrap();
     assert_eq!(sim.ports(), [1, 2]);
 }
 
@@ -191,10 +190,8 @@ async fn dead_nodes_of_a_replaced_registry_are_removed() {
     sim.pass(10 * SECOND).await;
     sim.endpoint(1).record_connect_error(ErrorKind::ConnectionRefused);
     sim.router.update_reachability();
-    let event = SnapshotEvent { replaces: vec![CLUSTER], ..snapshot(900, &[], Vec::new()) };
-    sim.router
-        .apply([FeedUpdate::Snapshot(SnapshotEvent { cluster_id: ClusterId(99), ..event }.into())])
-        .unwrap();
+    let event = with!(snapshot(900, &[], Vec::new()), replaces = vec![CLUSTER]);
+    sim.router.apply([FeedUpdate::Snapshot(with!(event, cluster_id = ClusterId(99)))]).unwrap();
     let remembered = |sim: &Sim| sim.router.copy().unwrap().into_snapshot().silent.len();
     assert_eq!((sim.ports(), remembered(&sim)), (vec![2, 3], 2));
     sim.results.insert(2, REFUSED);

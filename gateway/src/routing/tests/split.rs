@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use kenger_judge::{Arm, Client};
 use kenger_types::outcome::Outcome;
-use kenger_types::{Metadata, Namespace, Node};
+use kenger_types::{Metadata, Node};
 
 use super::*;
 use crate::head::RequestHead;
@@ -13,12 +13,12 @@ use crate::head::RequestHead;
 pub(super) fn versioned(port: u16) -> Node {
     let version = format!("v{}", port.to_string().len());
     let metadata: Metadata = BTreeMap::from([("version".to_owned(), version)]).try_into().unwrap();
-    Node { metadata, ..node("demo", port, 100) }
+    with!(node("demo", port, 100), metadata = metadata)
 }
 
 fn split(json: &str) -> Change {
     let split = Some(serde_json::from_str(json).unwrap());
-    Change::NamespacePut { namespace: Namespace { split, ..namespace("demo") } }
+    Change::NamespacePut { namespace: with!(namespace("demo"), split = split) }
 }
 
 pub(super) fn shares(shares: &str) -> Change {
@@ -148,7 +148,7 @@ fn release(shares: &str, reason: &str, with: &str) -> Change {
     );
     let Change::NamespacePut { namespace } = super::split::shares(shares) else { unreachable!() };
     Change::NamespacePut {
-        namespace: Namespace { rollout: Some(serde_json::from_str(&rollout).unwrap()), ..namespace },
+        namespace: with!(namespace, rollout = Some(serde_json::from_str(&rollout).unwrap())),
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use http::Response;
 use kenger_gateway::Config;
+use kenger_testkit::with;
 use kenger_types::outcome::{Counter, Outcome};
 use serde_json::json;
 
@@ -86,7 +87,7 @@ fn a_synthetic_check_calls_a_grpc_method_and_a_failed_call_is_no_success() {
         let rig = h2c_gateway(&[], |_| ()).await;
         for (address, version) in [(stable.1, "v1"), (canary.1, "v2")] {
             let metadata = BTreeMap::from([("version".to_owned(), version.to_owned())]).try_into().unwrap();
-            rig.registry.put(kenger_types::Node { metadata, ..node(address, 1) });
+            rig.registry.put(with!(node(address, 1), metadata = metadata));
         }
 
         roll_out(&rig, 0, json!({"options": {"checks": ["/Test/Echo"]}})).await;

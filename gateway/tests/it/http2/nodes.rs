@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::time::Duration;
 
 use h2::Reason;
+use kenger_testkit::with;
 use kenger_types::Weight;
 use tokio::sync::mpsc;
 
@@ -189,11 +190,7 @@ fn draining_counts_streams_and_not_connections() {
         let streams = [node.accept().await, node.accept().await];
 
         let online = support::node(node.service.address, 1);
-        rig.registry.put(kenger_types::Node {
-            weight: Weight::ZERO,
-            draining_weight: Some(online.weight),
-            ..online
-        });
+        rig.registry.put(with!(online, weight = Weight::ZERO, draining_weight = Some(online.weight)));
         let in_flight = async || rig.registry.report().await.draining[0].in_flight;
         assert_eq!(in_flight().await, 2);
 

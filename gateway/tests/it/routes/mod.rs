@@ -6,6 +6,7 @@ mod edits;
 mod limits;
 mod matching;
 
+use kenger_testkit::with;
 use kenger_types::Node;
 use serde_json::json;
 
@@ -30,5 +31,5 @@ impl Two {
 }
 
 fn in_other(service: &Service) -> Node {
-    Node { ns: "other".parse().unwrap(), ..node(service.address, 1) }
+    with!(node(service.address, 1), ns = "other".parse().unwrap())
 }

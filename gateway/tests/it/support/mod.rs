@@ -16,6 +16,7 @@ use std::time::Duration;
 use kenger_gateway::config::{ListenerConfig, ListenerKind, RegistryConfig};
 use kenger_gateway::{Config, Gateway};
 use kenger_testkit::Poller;
+use kenger_testkit::with;
 use kenger_types::{Node, NodeId, Revision, Timestamp};
 
 pub(crate) use client::{Answer, RawClient, get};
@@ -157,12 +158,12 @@ pub(crate) fn node(address: SocketAddr, weight: u16) -> Node {
     let (id, port) = (NodeId(address.port().into()), i64::from(address.port()).try_into().unwrap());
     let (ns, host) = ("demo".parse().unwrap(), address.ip().to_string().parse().unwrap());
     let created_at = Timestamp::from_unix_ms(1_700_000_000_123);
-    Node {
-        weight,
-        registered_weight: weight,
-        updated_at: Timestamp::from_unix_ms(1_700_000_001_456),
-        ..Node::new(id, ns, host, port, created_at, Revision(1))
-    }
+    with!(
+        Node::new(id, ns, host, port, created_at, Revision(1)),
+        weight = weight,
+        registered_weight = weight,
+        updated_at = Timestamp::from_unix_ms(1_700_000_001_456)
+    )
 }
 
 /// Returns a temporary directory and the path of a cache file in it.

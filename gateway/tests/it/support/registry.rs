@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
+use kenger_testkit::with;
 use kenger_types::certificate::CertificateKey;
 use kenger_types::cluster::MemberAddress;
 use kenger_types::feed::{BookmarkEvent, Change, ChangeEvent, EventName, NodeCause, SnapshotEvent};
@@ -191,7 +192,7 @@ impl Registry {
     /// Creates another namespace. Set `Node::ns` to register a node in it.
     pub(crate) fn add_namespace(&self, name: &str) {
         self.change(|state| {
-            let namespace = Namespace { id: NamespaceId(state.revision.0), ..namespace(name) };
+            let namespace = with!(namespace(name), id = NamespaceId(state.revision.0));
             state.namespaces.push(namespace.clone());
             vec![Change::NamespacePut { namespace }]
         });
@@ -385,14 +386,15 @@ async fn serve(
 }
 
 fn bookmark(state: &State, own: SocketAddr) -> Value {
-    let mut event = json!(BookmarkEvent {
-        cluster_id: state.cluster_id,
-        revision: state.revision,
-        member_id: MemberId(1),
-        leader: Some(MemberAddress { id: MemberId(1), api: own.to_string() }),
-        wants_report: false,
-        digest: Some(digest(state)),
-    });
+    let mut event = json!(with!(
+        BookmarkEvent::new(
+            state.cluster_id,
+            state.revision,
+            MemberId(1),
+            Some(MemberAddress { id: MemberId(1), api: own.to_string() })
+        ),
+        digest = Some(digest(state))
+    ));
     let resources = state.resources.iter().map(|(key, it)| FeedDigest::of_resource(key, it.mod_revision));
     event["resource_digest"] = json!(resources.fold(FeedDigest::default(), FeedDigest::plus));
     event

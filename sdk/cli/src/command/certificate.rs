@@ -147,7 +147,7 @@ async fn wait_for_gateways(
         let list = client.certificates().await?;
         let mut status = find(&list, name)?.clone();
         if !status.missing_on.is_empty() {
-            let gateways = client.gateways_with_diagnostics().await?;
+            let gateways = client.gateways().await?;
             status.missing_on.retain(|gateway| needs_key(gateway, &gateways, &namespaces));
         }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kenger_sdk::{Answer, Client, Consistency, Error};
-use kenger_types::cluster::{ClusterDetails, ClusterStatus, MemberStatus};
+use kenger_types::cluster::{ClusterStatus, MemberStatus};
 use kenger_types::problem::{Problem, ProblemList, Subject};
 use kenger_types::{Extended, MemberId};
 use tokio::time::{Instant, timeout_at};
@@ -18,8 +18,6 @@ use crate::output::{Output, Table, age, bytes};
 /// The time that other members have to report a working cluster after the first one could not. A distant one needs several
 /// round trips for its connection, and waits for silent members itself.
 const BETTER_WITHIN: Duration = Duration::from_secs(3);
-
-type Status = Extended<ClusterStatus, ClusterDetails>;
 
 pub(super) async fn run(
     client: &Client,
@@ -48,12 +46,12 @@ pub(super) async fn run(
 pub(super) async fn members(client: &Client) -> Result<Vec<MemberStatus>, Error> {
     let status = client.cluster_status().await?.data;
     if is_outside(&status) {
-        return Ok(best_status(client).await?.data.inner.members);
+        return Ok(best_status(client).await?.data.members);
     }
     Ok(status.members)
 }
 
-async fn best_status(client: &Client) -> Result<Answer<Status>, Error> {
+async fn best_status(client: &Client) -> Result<Answer<ClusterStatus>, Error> {
     let deadline = Instant::now() + client.timeout();
     let unavailable = match ask_all(client).await {
         Err(error @ Error::Unavailable { .. }) => error,
@@ -70,8 +68,8 @@ async fn best_status(client: &Client) -> Result<Answer<Status>, Error> {
 
 /// Asks all members concurrently, because some may hang. Prefers a member that commits writes: one without a cluster, or behind
 /// a cut cable, knows less than the others.
-async fn ask_all(client: &Client) -> Result<Answer<Status>, Error> {
-    let ask = |endpoint| client.cluster_details_of(endpoint);
+async fn ask_all(client: &Client) -> Result<Answer<ClusterStatus>, Error> {
+    let ask = |endpoint| client.cluster_status_of(endpoint);
     let mut answers: FuturesUnordered<_> = client.endpoints().iter().map(ask).collect();
     let (mut best, mut deadline, mut refused, mut failures) = (None, None, None, Vec::new());
     loop {
@@ -107,15 +105,15 @@ async fn status(client: &Client, output: Output) -> Result<(), CommandError> {
     }
 
     let mut status = Extended { inner: asked.data, extension: problems? };
-    if let Some(commits) = &mut status.inner.extension.commits {
+    if let Some(commits) = &mut status.inner.commits {
         *commits = outage(&status.extension).is_none();
     }
     output.answer(&status, || text(&status, output.is_wide()) + &problems_text(&status.extension))?;
     outage(&status.extension).map_or(Ok(()), |outage| Err(CommandError::Unavailable(outage.to_string())))
 }
 
-fn commits(status: &Status) -> bool {
-    status.extension.commits == Some(true)
+fn commits(status: &ClusterStatus) -> bool {
+    status.commits == Some(true)
 }
 
 fn outage(list: &ProblemList) -> Option<&Problem> {
@@ -128,7 +126,7 @@ fn problems_text(list: &ProblemList) -> String {
     listed.map(|problem| format!("\nproblem: {problem}\n")).collect()
 }
 
-fn text(status: &Status, wide: bool) -> String {
+fn text(status: &ClusterStatus, wide: bool) -> String {
     let cluster = status.cluster_id.map_or_else(|| "none yet".to_owned(), |id| id.to_string());
     if is_outside(status) {
         let asked = status.member_id;
@@ -141,7 +139,7 @@ fn text(status: &Status, wide: bool) -> String {
     let leader = match status.leader_id {
         None => "none".to_owned(),
         Some(id) if status.is_silent(id) => format!("member {id}, which does not respond"),
-        Some(id) => match status.extension.leader_seconds {
+        Some(id) => match status.leader_seconds {
             Some(seconds) => format!("member {id}, for {}", age(seconds)),
             None => format!("member {id}"),
         },
@@ -166,7 +164,7 @@ fn text(status: &Status, wide: bool) -> String {
     text + &table(status, wide)
 }
 
-fn table(status: &Status, wide: bool) -> String {
+fn table(status: &ClusterStatus, wide: bool) -> String {
     let mut titles = vec![">ID", "ROLE", "API", ">REVISION", ">LAG", ">UPTIME", "VERSION"];
     if wide {
         titles.extend(["PEER", "VOTER", ">TERM", ">LAST LOG", ">APPLIED", ">DISK", ">FREE", ">SYNC"]);
@@ -184,7 +182,7 @@ fn is_outside(status: &ClusterStatus) -> bool {
 }
 
 /// Ranks the reports of an outage. A member with a shorter log may not know that the membership has changed.
-fn knowledge(status: &Status) -> impl Ord + use<> {
+fn knowledge(status: &ClusterStatus) -> impl Ord + use<> {
     let own = status.members.iter().find(|member| member.id == status.member_id);
     // A restored member has no log yet, but knows why the others must give up theirs.
     let has_instructions = own.is_some_and(|own| own.problem.is_some());
@@ -192,14 +190,14 @@ fn knowledge(status: &Status) -> impl Ord + use<> {
     (is_in_cluster, has_instructions, own.and_then(|own| own.last_log_index), reachable(status))
 }
 
-fn reachable(status: &Status) -> usize {
+fn reachable(status: &ClusterStatus) -> usize {
     status.members.iter().filter(|member| member.is_reachable()).count()
 }
 
 /// Returns a line that says how many more voters may fail.
-fn tolerance(status: &Status) -> String {
+fn tolerance(status: &ClusterStatus) -> String {
     let voters = status.members.iter().filter(|member| member.voter).count();
-    match status.extension.failure_tolerance.filter(|_| commits(status)) {
+    match status.failure_tolerance.filter(|_| commits(status)) {
         None => String::new(),
         Some(0) => format!("may fail  none of {voters}\n"),
         Some(count) => format!("may fail  {count} of {voters}\n"),

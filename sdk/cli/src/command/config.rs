@@ -54,20 +54,9 @@ async fn find(
     stale: bool,
     output: Output,
 ) -> Result<Option<ConfigEntry>, CommandError> {
-    // A search returns the entry with exactly this key first.
-    let query = ConfigQuery {
-        key: Some(key.to_string()),
-        page: None,
-        page_size: Some(1),
-        consistency: consistency(stale),
-    };
-    let answer = client.config_extended(&query).await?;
+    let answer = client.config_entry_with(key, consistency(stale)).await?;
     remark_staleness(&answer, stale, output);
-
-    if let Some(text) = answer.data.extension.readable_prefixes.and_then(|it| it.explain(key.as_str())) {
-        return Err(CommandError::Denied(text));
-    }
-    Ok(answer.data.inner.items.into_iter().next().filter(|entry| entry.key == *key))
+    Ok(answer.data)
 }
 
 fn not_found(key: &ConfigKey) -> CommandError {
@@ -119,12 +108,18 @@ fn read(file: &Path) -> Result<String, CommandError> {
 
 async fn list(client: &Client, key: Option<String>, stale: bool, output: Output) -> Result<(), CommandError> {
     let page_size = Some(CONFIG_MAX_ENTRIES);
-    let query = ConfigQuery { key, page_size, consistency: consistency(stale), ..ConfigQuery::default() };
-    let answer = client.config_extended(&query).await?;
+    let query = ConfigQuery {
+        key,
+        page_size,
+        consistency: consistency(stale),
+        allow_uncovered: true,
+        ..ConfigQuery::default()
+    };
+    let answer = client.config(&query).await?;
     remark_staleness(&answer, stale, output);
 
     let mut if_empty = "there are no such entries; `config set KEY VALUE` adds one";
-    if let Some(prefixes) = answer.data.extension.readable_prefixes.as_ref().filter(|it| !it.covers_all()) {
+    if let Some(prefixes) = answer.data.readable_prefixes.as_ref().filter(|it| !it.covers_all()) {
         output.remark(&format!("the token covers only the keys {prefixes}; others are not listed"));
         if_empty = "there are no such entries among them";
     }

@@ -50,7 +50,7 @@ async fn forget(client: &Client, name: GatewayName, force: bool, output: Output)
 }
 
 async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
-    let gateways = client.gateways_with_diagnostics().await?;
+    let gateways = client.gateways().await?;
     let if_empty = "the registry knows no gateways; they report within ten seconds after their start";
     output.list(&gateways, if_empty, || text(&gateways, output.is_wide()))?;
 
@@ -145,7 +145,7 @@ pub(super) async fn confirm_routes(
     let propagation = wait_for_routes(client, targets).await?;
     check_complete(client, &propagation).await?;
 
-    let mut gateways = client.gateways_with_diagnostics().await?;
+    let mut gateways = client.gateways().await?;
     gateways.retain(|gateway| gateway.revision >= propagation.revision);
     for group in groups {
         let flag = if group.is_default() { String::new() } else { format!(" --group {group}") };
@@ -235,7 +235,7 @@ pub(super) async fn check_rollout_is_followed(
     client: &Client,
     namespaces: &[&NamespaceName],
 ) -> Result<(), CommandError> {
-    let mut gateways = client.gateways_with_diagnostics().await?;
+    let mut gateways = client.gateways().await?;
     gateways.retain(|gateway| {
         gateway.namespaces.is_empty() || namespaces.iter().any(|ns| gateway.namespaces.contains_key(*ns))
     });
@@ -257,7 +257,7 @@ pub(super) async fn unconfirmed(client: &Client, what: &str, gateways: &[Delay])
     lines.extend(gateways.iter().map(|Delay { gateway, reason }| format!("{gateway}: {reason}")));
 
     // The registry names a remedy for a silent gateway, but not for one that died only seconds ago.
-    let listed = tokio::time::timeout(HINT_TIMEOUT, client.gateways_with_diagnostics()).await;
+    let listed = tokio::time::timeout(HINT_TIMEOUT, client.gateways()).await;
     let listed = listed.ok().and_then(Result::ok).unwrap_or_default();
     let is_silent = |delay: &Delay| {
         listed.iter().any(|it| it.name == delay.gateway && it.status == GatewayStatus::Silent)

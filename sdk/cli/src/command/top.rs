@@ -22,12 +22,13 @@ pub(super) async fn run(client: &Client, args: TopArgs, output: Output) -> Resul
     }
     let started = Instant::now();
     let mut last = LastReports::default();
-    last.update(&client.refreshed_gateways().await?, started.elapsed());
+    let gateways = client.refreshed_gateways().await?;
+    last.update(gateways.iter().map(|gateway| &gateway.inner), started.elapsed());
     let mut ticks = tokio::time::interval_at(started + args.interval, args.interval);
     for _ in 0..args.count.unwrap_or(u64::MAX) {
         ticks.tick().await;
         let gateways = client.refreshed_gateways().await?;
-        let rates = last.update(&gateways, started.elapsed());
+        let rates = last.update(gateways.iter().map(|gateway| &gateway.inner), started.elapsed());
         let shown = rates.into_iter().filter(|(ns, _)| namespaces.is_empty() || namespaces.contains(ns));
         let shown: Vec<_> = shown.flat_map(|(ns, versions)| rows(ns, versions)).collect();
         let reporting = gateways.iter().filter(|gateway| gateway.status == GatewayStatus::Reporting).count();

@@ -1,6 +1,5 @@
 //! Classifies HTTP responses: whether the request was carried out, refused, or perhaps carried out.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
@@ -51,7 +50,7 @@ impl RawAnswer {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum AttemptError {
     /// The member refused the request; other members would, too.
-    Refused(ApiError, Option<Arc<Reason>>),
+    Refused(ApiError),
     /// Nothing was done; another member may do it.
     NotDone(Option<ErrorCode>, String),
     /// The TCP or TLS handshake was late, so nothing was sent. A lost packet or a short stall may be the cause.
@@ -84,7 +83,7 @@ struct ErrorBody {
     #[serde(default)]
     field: Option<String>,
     #[serde(default)]
-    coded_message: Option<Reason>,
+    coded_message: Option<Box<Reason>>,
 }
 
 /// Returns `Ok` for successful responses.
@@ -103,10 +102,10 @@ pub(crate) fn check_response(status: StatusCode, body: &[u8]) -> Result<(), Atte
         _ => match error {
             Some(ErrorBody { field, coded_message, .. }) => {
                 let code = code.unwrap_or_else(|| general_code(status));
-                AttemptError::Refused(
-                    ApiError { field, ..ApiError::new(code, text) },
-                    coded_message.map(Arc::new),
-                )
+                let mut error = ApiError::new(code, text);
+                error.field = field;
+                error.coded_message = coded_message;
+                AttemptError::Refused(error)
             }
             None => AttemptError::Unexpected(text),
         },
@@ -170,7 +169,7 @@ mod tests {
             ConfigExists,
             NotImplemented,
         ] {
-            assert_eq!(sent(code), AttemptError::Refused(ApiError::new(code, "why"), None));
+            assert_eq!(sent(code), AttemptError::Refused(ApiError::new(code, "why")));
         }
         for code in [
             MethodNotAllowed,
@@ -180,12 +179,12 @@ mod tests {
             PayloadTooLarge,
             UnsupportedMediaType,
         ] {
-            assert_eq!(sent(code), AttemptError::Refused(ApiError::new(code, "why"), None));
+            assert_eq!(sent(code), AttemptError::Refused(ApiError::new(code, "why")));
         }
     }
 
     #[test]
-    fn an_error_has_the_code_of_its_message_from_any_release() {
+    fn an_error_has_the_code_of_its_message() {
         let endpoint: crate::Endpoint = "127.0.0.1:1".parse().unwrap();
         let released = r#"the token "a" was revoked at 2026-01-02T03:04:05.678Z; ask an admin for a new one"#;
         let coded = serde_json::json!({"code": "token_revoked", "text": "another wording"});
@@ -194,20 +193,19 @@ mod tests {
             let body = serde_json::json!({
                 "code": 401, "error": "unauthenticated", "message": message, "coded_message": coded,
             });
-            let AttemptError::Refused(error, reason) = error_of(401, &body.to_string()) else {
+            let AttemptError::Refused(error) = error_of(401, &body.to_string()) else {
                 panic!("not refused")
             };
-            let error = crate::Error::refused(endpoint.clone(), error, reason);
+            let error = crate::Error::Refused { endpoint: endpoint.clone(), error };
 
             assert_eq!(error.reason().unwrap().code(), "token_revoked");
-            assert!(matches!(error, crate::Error::Refused { endpoint: named, .. } if named == endpoint));
         }
     }
 
     #[test]
     fn the_field_of_an_error_is_kept() {
         let body = serde_json::to_string(&ApiError::invalid("port", "too large")).unwrap();
-        let AttemptError::Refused(error, _) = error_of(400, &body) else { panic!("not refused") };
+        let AttemptError::Refused(error) = error_of(400, &body) else { panic!("not refused") };
         assert_eq!(error.field.as_deref(), Some("port"));
         assert_eq!(error.message, "port: too large");
     }
@@ -239,7 +237,7 @@ mod tests {
         let later = r#"{"code":409,"error":"frozen","message":"the namespace is frozen","data":null}"#;
         assert_eq!(
             error_of(409, later),
-            AttemptError::Refused(ApiError::new(ErrorCode::Conflict, "the namespace is frozen"), None)
+            AttemptError::Refused(ApiError::new(ErrorCode::Conflict, "the namespace is frozen"))
         );
         let later = r#"{"code":503,"error":"restoring","message":"come back","data":null}"#;
         assert!(matches!(error_of(503, later), AttemptError::NotDone(None, _)));

@@ -114,8 +114,8 @@ impl Client {
                 let left = deadline.saturating_duration_since(Instant::now());
                 let failures = match self.exchange(endpoint, call, left, &Progress::start()).await {
                     Ok(raw) => return Ok(raw),
-                    Err(AttemptError::Refused(error, reason)) => {
-                        return Err(Error::refused(endpoint.clone(), error, reason));
+                    Err(AttemptError::Refused(error)) => {
+                        return Err(Error::Refused { endpoint: endpoint.clone(), error });
                     }
                     Err(error) => vec![(endpoint.clone(), error)],
                 };

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use kenger_types::api::path;
 use kenger_types::cluster::{
-    ClusterDetails, ClusterReplaces, ClusterStatus, Health, MemberAdd, MemberAddress, MemberProgress,
-    MemberReplace, MemberSelect, TransferLeader,
+    ClusterReplaces, ClusterStatus, Health, MemberAdd, MemberAddress, MemberProgress, MemberReplace,
+    MemberSelect, TransferLeader,
 };
 use kenger_types::problem::ProblemList;
-use kenger_types::{ClusterId, Extended, MemberId};
+use kenger_types::{ClusterId, MemberId};
 use serde::Serialize;
 
 use super::call::{Call, Repeat, decode};
@@ -36,22 +36,10 @@ impl Client {
         decode(endpoint.clone(), &raw)
     }
 
-    /// As [`Client::cluster_status_of`], with the fields that the status has gained since release 0.6.
-    ///
-    /// # Errors
-    /// See [`Error`]. Only this member is asked.
-    pub async fn cluster_details_of(
-        &self,
-        endpoint: &Endpoint,
-    ) -> Result<Answer<Extended<ClusterStatus, ClusterDetails>>, Error> {
-        let raw = self.send_to(endpoint, &Call::get(path::CLUSTER_STATUS)).await?;
-        decode(endpoint.clone(), &raw)
-    }
-
     /// Returns the current problems that the token may see. Works without a leader, but then lacks those of gateways.
     ///
     /// # Errors
-    /// See [`Error`]. Members before release 0.5 respond with `path_not_found`; [`ClusterStatus::problems`] has a part.
+    /// See [`Error`].
     pub async fn cluster_problems(&self) -> Result<ProblemList, Error> {
         Ok(self.call(&Call::get(path::CLUSTER_PROBLEMS).wait(STEP_MAX)).await?.data)
     }

@@ -1,8 +1,8 @@
 //! Calls about the configuration. [`WatchOptions::config`](crate::WatchOptions::config) follows its changes.
 
-use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigPage, ConfigPageExtension, ConfigUpdate, path};
+use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigPage, ConfigUpdate, path};
 use kenger_types::config::ConfigEntry;
-use kenger_types::{ApiError, ConfigKey, ErrorCode, Extended};
+use kenger_types::{ApiError, ConfigKey, ErrorCode};
 use serde::de::IgnoredAny;
 
 use super::call::{Call, Repeat};
@@ -21,6 +21,9 @@ pub struct ConfigQuery {
     pub page_size: Option<u64>,
     /// The consistency of the answer.
     pub consistency: Consistency,
+    /// A search for a key that the token does not cover finds nothing, instead of failing. The page's
+    /// [`readable_prefixes`](ConfigPage::readable_prefixes) then tell the two apart.
+    pub allow_uncovered: bool,
 }
 
 impl Client {
@@ -30,27 +33,18 @@ impl Client {
     /// See [`Error`]. If a search finds no entry, and the token does not cover its text as a key, the code is
     /// [`PermissionDenied`](ErrorCode::PermissionDenied).
     pub async fn config(&self, query: &ConfigQuery) -> Result<Answer<ConfigPage>, Error> {
-        let Answer { data, endpoint, revision, leader_lag } = self.config_extended(query).await?;
-        if let Some(text) = query.key.as_ref().filter(|text| !text.is_empty() && data.total == 0) {
-            check_covered(text, &data.extension, &endpoint)?;
-        }
-        Ok(Answer { data: data.inner, endpoint, revision, leader_lag })
-    }
-
-    /// As [`Client::config`], but returns the keys that the token covers instead of checking them.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn config_extended(
-        &self,
-        query: &ConfigQuery,
-    ) -> Result<Answer<Extended<ConfigPage, ConfigPageExtension>>, Error> {
         let call = Call::get(path::CONFIG_SEARCH)
             .query("key", query.key.as_ref())
             .query("page", query.page)
             .query("page_size", query.page_size)
             .consistency(query.consistency);
-        self.call(&call).await
+        let answer: Answer<ConfigPage> = self.call(&call).await?;
+
+        let must_be_covered = answer.data.total == 0 && !query.allow_uncovered;
+        if let Some(text) = query.key.as_ref().filter(|text| must_be_covered && !text.is_empty()) {
+            check_covered(text, &answer.data, &answer.endpoint)?;
+        }
+        Ok(answer)
     }
 
     /// Returns the configuration entry with this key; `None` if it does not exist.
@@ -71,11 +65,16 @@ impl Client {
         consistency: Consistency,
     ) -> Result<Answer<Option<ConfigEntry>>, Error> {
         // A search returns the entry with exactly this key first.
-        let query = ConfigQuery { key: Some(key.to_string()), page: None, page_size: Some(1), consistency };
-        let Answer { data, endpoint, revision, leader_lag } = self.config_extended(&query).await?;
-        check_covered(key.as_str(), &data.extension, &endpoint)?;
+        let query = ConfigQuery {
+            key: Some(key.to_string()),
+            page_size: Some(1),
+            consistency,
+            ..ConfigQuery::default()
+        };
+        let Answer { data, endpoint, revision, leader_lag } = self.config(&query).await?;
+        check_covered(key.as_str(), &data, &endpoint)?;
 
-        let data = data.inner.items.into_iter().next().filter(|entry| entry.key == *key);
+        let data = data.items.into_iter().next().filter(|entry| entry.key == *key);
         Ok(Answer { data, endpoint, revision, leader_lag })
     }
 
@@ -106,11 +105,12 @@ impl Client {
 }
 
 /// A member omits the keys that the token does not cover, which would otherwise read as missing.
-fn check_covered(key: &str, page: &ConfigPageExtension, endpoint: &Endpoint) -> Result<(), Error> {
+fn check_covered(key: &str, page: &ConfigPage, endpoint: &Endpoint) -> Result<(), Error> {
     match page.readable_prefixes.as_ref().and_then(|prefixes| prefixes.explain(key)) {
-        Some(text) => {
-            Err(Error::refused(endpoint.clone(), ApiError::new(ErrorCode::PermissionDenied, text), None))
-        }
+        Some(text) => Err(Error::Refused {
+            endpoint: endpoint.clone(),
+            error: ApiError::new(ErrorCode::PermissionDenied, text),
+        }),
         None => Ok(()),
     }
 }

@@ -180,11 +180,11 @@ impl<'a> Outcome<'a> {
                 endpoints.prefer(endpoint);
                 return Ok(Some(value));
             }
-            Err(AttemptError::Refused(error, reason)) => {
+            Err(AttemptError::Refused(error)) => {
                 endpoints.prefer(endpoint);
                 let after_unknown = self.unknown.is_some() || (is_write && are_others_running);
                 return Err(CallError {
-                    error: Error::refused(endpoint.clone(), error, reason),
+                    error: Error::Refused { endpoint: endpoint.clone(), error },
                     after_unknown,
                 });
             }

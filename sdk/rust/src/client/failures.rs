@@ -45,7 +45,7 @@ pub(super) fn into_error(attempts: Failures, configured: &[Endpoint]) -> Error {
 
 fn describe((endpoint, error): (Endpoint, AttemptError)) -> EndpointError {
     let (code, reason) = match error {
-        AttemptError::Refused(error, _) => (Some(error.error), error.message),
+        AttemptError::Refused(error) => (Some(error.error), error.message),
         AttemptError::NotDone(code, reason) | AttemptError::Unknown(code, reason) => (code, reason),
         AttemptError::ConnectTimeout(reason)
         | AttemptError::Untrusted(reason)

@@ -48,11 +48,11 @@ pub struct GatewayFeed {
 }
 
 impl Client {
-    /// Lists the gateways that the registry knows.
+    /// Lists the gateways that the registry knows, with their problems.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn gateways(&self) -> Result<Vec<Gateway>, Error> {
+    pub async fn gateways(&self) -> Result<Vec<WithDiagnostics<Gateway>>, Error> {
         Ok(self.call(&Call::get(path::GATEWAY_LIST)).await?.data)
     }
 
@@ -60,16 +60,8 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn refreshed_gateways(&self) -> Result<Vec<Gateway>, Error> {
+    pub async fn refreshed_gateways(&self) -> Result<Vec<WithDiagnostics<Gateway>>, Error> {
         Ok(self.call(&Call::get(path::GATEWAY_LIST).query("refresh", Some(true))).await?.data)
-    }
-
-    /// As [`Client::gateways`], with the problems of each gateway.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn gateways_with_diagnostics(&self) -> Result<Vec<WithDiagnostics<Gateway>>, Error> {
-        Ok(self.call(&Call::get(path::GATEWAY_LIST)).await?.data)
     }
 
     /// Removes a dead gateway, so that waits and drains no longer depend on it. Idempotent.
@@ -116,18 +108,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn report_gateway(&self, report: &GatewayReport) -> Result<(), Error> {
-        self.report_gateway_with_diagnostics(&report.clone().into()).await
-    }
-
-    /// As [`Client::report_gateway`], with the problems that the gateway has found.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn report_gateway_with_diagnostics(
-        &self,
-        report: &WithDiagnostics<GatewayReport>,
-    ) -> Result<(), Error> {
+    pub async fn report_gateway(&self, report: &WithDiagnostics<GatewayReport>) -> Result<(), Error> {
         let call = Call::post(path::GATEWAY_REPORT, report, Repeat::Idempotent)?;
         self.call::<IgnoredAny>(&call).await.map(drop)
     }

@@ -5,7 +5,7 @@ use kenger_types::api::{
     NodeDrain, NodeHeard, NodeRegister, NodeUpdate, NodeWeight, path,
 };
 use kenger_types::gateway::DrainProgress;
-use kenger_types::{Extended, NamespaceName, Node, NodeExtension, NodeStatus, Wait};
+use kenger_types::{NamespaceName, Node, NodeStatus, Wait};
 use serde::de::IgnoredAny;
 
 use super::call::{Call, Repeat, decode};
@@ -44,21 +44,10 @@ impl Client {
         self.call(&query.call()).await
     }
 
-    /// As [`Client::nodes`], with the fields that nodes have gained since release 0.4.
-    ///
-    /// # Errors
-    /// See [`Error`]. Fails if `query.ns` does not exist.
-    pub async fn nodes_extended(
-        &self,
-        query: &NodeQuery,
-    ) -> Result<Answer<Vec<Extended<Node, NodeExtension>>>, Error> {
-        self.call(&query.call()).await
-    }
-
     /// Returns when the leader last heard from some nodes.
     ///
     /// # Errors
-    /// See [`Error`]. Fails with `path_not_found` until all members run release 0.7 or later.
+    /// See [`Error`].
     pub async fn nodes_heard(&self, query: &HeardQuery) -> Result<Vec<NodeHeard>, Error> {
         Ok(self.call(&Call::post(path::NODE_HEARD, query, Repeat::Idempotent)?).await?.data)
     }
@@ -81,8 +70,8 @@ impl Client {
     /// heartbeats again.
     ///
     /// # Errors
-    /// See [`Error`]. Fails if `body.ttl_seconds` is set, or a member runs a release before 0.4.
-    pub async fn register_static(&self, body: &NodeRegister) -> Result<Extended<Node, NodeExtension>, Error> {
+    /// See [`Error`]. Fails if `body.ttl_seconds` is set.
+    pub async fn register_static(&self, body: &NodeRegister) -> Result<Node, Error> {
         let repeat = Repeat::idempotent_unless(body.if_revision);
         Ok(self.call(&Call::post(path::NODE_REGISTER_STATIC, body, repeat)?).await?.data)
     }

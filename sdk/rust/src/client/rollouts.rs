@@ -2,7 +2,7 @@
 
 use kenger_types::api::{
     AcceptedPaths, NamespaceRollouts, RolloutAccept, RolloutDetails, RolloutPromote, RolloutRequest,
-    RolloutSelect, RolloutStart, path,
+    RolloutSelect, path,
 };
 use kenger_types::rollout::Rollout;
 use kenger_types::{ErrorCode, Extended, NamespaceName};
@@ -12,23 +12,11 @@ use super::{Answer, Client, Consistency};
 use crate::{EndpointError, Error};
 
 impl Client {
-    /// Lists the rollouts of a namespace, or of all namespaces that have had any.
+    /// Lists the rollouts of a namespace, or of all namespaces that have had any, with the details of each one's last rollout.
     ///
     /// # Errors
     /// See [`Error`].
     pub async fn rollouts(
-        &self,
-        ns: Option<&NamespaceName>,
-        consistency: Consistency,
-    ) -> Result<Answer<Vec<NamespaceRollouts>>, Error> {
-        self.call(&Call::get(path::ROLLOUT_LIST).query("ns", ns).consistency(consistency)).await
-    }
-
-    /// As [`Client::rollouts`], with the options and the verdict of each namespace's last rollout.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn rollouts_with_details(
         &self,
         ns: Option<&NamespaceName>,
         consistency: Consistency,
@@ -39,19 +27,11 @@ impl Client {
     /// Starts a rollout, by default with steps that follow the traffic.
     ///
     /// # Errors
-    /// See [`Client::start_rollout`]. Options other than the defaults need release 0.4 on all members.
-    pub async fn start_rollout_with_options(
+    /// See [`Error`]. Its code is [`Conflict`](ErrorCode::Conflict) if the namespace does not allow it now.
+    pub async fn start_rollout(
         &self,
         body: &RolloutRequest,
     ) -> Result<Extended<Rollout, RolloutDetails>, Error> {
-        Ok(self.call(&Call::post(path::ROLLOUT_START, body, Repeat::Never)?).await?.data)
-    }
-
-    /// Starts a rollout with fixed steps and the default options.
-    ///
-    /// # Errors
-    /// See [`Error`]. Its code is [`Conflict`](kenger_types::ErrorCode::Conflict) if the namespace does not allow it now.
-    pub async fn start_rollout(&self, body: &RolloutStart) -> Result<Rollout, Error> {
         Ok(self.call(&Call::post(path::ROLLOUT_START, body, Repeat::Never)?).await?.data)
     }
 
@@ -71,19 +51,11 @@ impl Client {
         self.steer(path::ROLLOUT_RESUME, body).await
     }
 
-    /// Begins the next step, or the last one. A retry may skip a step, so prefer [`Client::promote_rollout_from`].
-    ///
-    /// # Errors
-    /// See [`Client::start_rollout`].
-    pub async fn promote_rollout(&self, body: &RolloutSelect) -> Result<Rollout, Error> {
-        self.steer(path::ROLLOUT_PROMOTE, body).await
-    }
-
     /// Ends the step [`RolloutPromote::from_step`]. The same call can be retried after an unknown outcome.
     ///
     /// # Errors
-    /// See [`Client::start_rollout`]. Members before release 0.4 reject it as [`ErrorCode::InvalidArgument`].
-    pub async fn promote_rollout_from(&self, body: &RolloutPromote) -> Result<Rollout, Error> {
+    /// See [`Client::start_rollout`].
+    pub async fn promote_rollout(&self, body: &RolloutPromote) -> Result<Rollout, Error> {
         let repeat = if body.from_step.is_some() { Repeat::Idempotent } else { Repeat::Never };
         match self.send(&Call::post(path::ROLLOUT_PROMOTE, body, repeat)?).await {
             Ok((endpoint, raw)) => Ok(decode(endpoint, &raw)?.data),
@@ -109,7 +81,7 @@ impl Client {
     /// Declares that the changes of some paths are intended, so that they no longer hold the active rollout.
     ///
     /// # Errors
-    /// See [`Error`]. Its code is [`Conflict`](ErrorCode::Conflict) if there is nothing to accept. All members need release 0.5.
+    /// See [`Error`]. Its code is [`Conflict`](ErrorCode::Conflict) if there is nothing to accept.
     pub async fn accept_rollout_paths(&self, body: &RolloutAccept) -> Result<AcceptedPaths, Error> {
         Ok(self.call(&Call::post(path::ROLLOUT_ACCEPT, body, Repeat::Never)?).await?.data)
     }

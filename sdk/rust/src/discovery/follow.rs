@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_types::{Extended, NamespaceName, Revision, text};
+use kenger_types::{NamespaceName, Revision, text};
 use tokio::sync::watch::Sender;
 use tokio::time::{Instant, sleep_until};
 
@@ -80,13 +80,12 @@ impl Follower {
 
     async fn receive(&self, feed: &mut Watch) {
         let Self { namespace, sender, .. } = self;
-        let Extended { inner: event, extension } = feed.next_extended().await;
-        match event {
-            WatchEvent::Snapshot(event) => self.publish(NamespaceView::from_snapshot(event, extension), None),
+        match feed.next().await {
+            WatchEvent::Snapshot(event) => self.publish(NamespaceView::from_snapshot(event), None),
             WatchEvent::Change(event) => {
                 let view = sender.borrow().view.clone();
                 if let Some(view) = view {
-                    self.publish(view.after(event, extension), None);
+                    self.publish(view.after(event), None);
                 }
             }
             WatchEvent::Connected(_) => sender.send_modify(|state| state.failures.clear()),
@@ -130,12 +129,11 @@ impl Follower {
 async fn first_snapshot(mut watch: Watch) -> (NamespaceView, Option<Endpoint>, Option<Duration>) {
     let mut endpoint = None;
     loop {
-        let Extended { inner: event, extension } = watch.next_extended().await;
-        match event {
+        match watch.next().await {
             WatchEvent::Connected(connected) => endpoint = Some(connected.endpoint),
             // A member that has only just joined has no state yet.
             WatchEvent::Snapshot(event) if event.revision > Revision(0) => {
-                return (NamespaceView::from_snapshot(event, extension), endpoint, watch.leader_lag());
+                return (NamespaceView::from_snapshot(event), endpoint, watch.leader_lag());
             }
             _ => {}
         }

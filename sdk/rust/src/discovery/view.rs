@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kenger_types::feed::{Change, ChangeEvent, FeedExtension, NamespaceExtension, SnapshotEvent};
+use kenger_types::feed::{Change, ChangeEvent, NamespaceExtension, SnapshotEvent};
 use kenger_types::resource::Spec;
 use kenger_types::standing::Standings;
 use kenger_types::{Namespace, Node, NodeId, Revision};
@@ -41,22 +41,23 @@ impl NamespaceView {
 
     /// Reads the snapshot of a feed that is restricted to one namespace. Silent nodes are left out: only health checks
     /// could tell whether they still exist.
-    pub(super) fn from_snapshot(event: SnapshotEvent, mut extensions: FeedExtension) -> Self {
+    pub(super) fn from_snapshot(mut event: SnapshotEvent) -> Self {
         let nodes = event.nodes.into_iter().map(|node| (node.id, Arc::new(node))).collect();
         let namespace = event.namespaces.into_iter().next();
-        let extension = namespace.as_ref().map(|namespace| extensions.take(&namespace.name));
-        let policy = extensions.resources.pop().map(|policy| policy.spec);
+        let extension =
+            namespace.as_ref().and_then(|namespace| event.namespace_extensions.remove(&namespace.name));
+        let policy = event.resources.pop().map(|policy| policy.spec);
         Self::new(event.revision, namespace, extension.unwrap_or_default(), policy, nodes)
     }
 
-    pub(super) fn after(&self, event: ChangeEvent, mut extensions: FeedExtension) -> Self {
+    pub(super) fn after(&self, mut event: ChangeEvent) -> Self {
         let mut current = self.namespace.clone();
         let mut extension = self.extension.clone();
         let mut nodes = self.nodes.clone();
         for change in event.changes {
             match change {
                 Change::NamespacePut { namespace } => {
-                    extension = extensions.take(&namespace.name);
+                    extension = event.namespace_extensions.remove(&namespace.name).unwrap_or_default();
                     current = Some(namespace);
                 }
                 Change::NamespaceDeleted { .. } => {
@@ -72,8 +73,8 @@ impl NamespaceView {
             }
         }
 
-        let kept = self.policy.clone().filter(|_| extensions.deleted_resources.is_empty());
-        let policy = extensions.resources.pop().map(|policy| policy.spec).or(kept);
+        let kept = self.policy.clone().filter(|_| event.deleted_resources.is_empty());
+        let policy = event.resources.pop().map(|policy| policy.spec).or(kept);
         Self::new(event.revision, current, extension, policy, nodes)
     }
 

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     fn refused(code: ErrorCode) -> Error {
-        Error::refused("127.0.0.1:1".parse().unwrap(), ApiError::new(code, "no"), None)
+        Error::Refused { endpoint: "127.0.0.1:1".parse().unwrap(), error: ApiError::new(code, "no") }
     }
 
     #[tokio::test(start_paused = true)]

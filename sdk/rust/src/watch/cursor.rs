@@ -133,6 +133,7 @@ impl Cursor {
 
 #[cfg(test)]
 mod tests {
+    use kenger_testkit::with;
     use kenger_types::MemberId;
     use kenger_types::cluster::MemberAddress;
 
@@ -144,14 +145,7 @@ mod tests {
     fn bookmark(cluster_id: ClusterId, revision: u64, is_leader: bool) -> BookmarkEvent {
         let leader =
             MemberAddress { id: MemberId(if is_leader { 1 } else { 2 }), api: "127.0.0.1:1".to_owned() };
-        BookmarkEvent {
-            cluster_id,
-            revision: Revision(revision),
-            member_id: MemberId(1),
-            leader: Some(leader),
-            wants_report: false,
-            digest: None,
-        }
+        BookmarkEvent::new(cluster_id, Revision(revision), MemberId(1), Some(leader))
     }
 
     fn snapshot(cluster_id: ClusterId, revision: u64) -> SnapshotEvent {
@@ -234,7 +228,7 @@ mod tests {
     fn a_watch_follows_the_cluster_that_replaces_its_own() {
         let mut cursor = at_revision_10(false, false);
         cursor.begin_stream(member(), false, true);
-        let successor = SnapshotEvent { replaces: vec![ClusterId(9), OURS], ..snapshot(FOREIGN, 5) };
+        let successor = with!(snapshot(FOREIGN, 5), replaces = vec![ClusterId(9), OURS]);
         let events = cursor.snapshot(successor.clone()).unwrap();
         let [WatchEvent::Connected(_), replaced, WatchEvent::Snapshot(_)] = &events[..] else {
             panic!("{events:?}")

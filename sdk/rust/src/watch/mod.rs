@@ -17,11 +17,10 @@ use std::fmt;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use kenger_types::feed::FeedExtension;
 use kenger_types::limits::FILTER_MAX_NAMESPACES;
 use kenger_types::resource::{Kind, Resource};
 use kenger_types::token::ReadablePrefixes;
-use kenger_types::{ClusterId, Extended, Revision};
+use kenger_types::{ClusterId, Revision};
 use tokio::time::Instant;
 
 pub use event::{Connected, DisconnectReason, Disconnected, WatchEvent};
@@ -103,7 +102,7 @@ pub struct Watch {
     access: KnownAccess,
     dialer: Dialer<Stream>,
     streaming: Option<Box<Streaming>>,
-    ready: VecDeque<Extended<WatchEvent, FeedExtension>>,
+    ready: VecDeque<WatchEvent>,
 }
 
 struct Streaming {
@@ -115,10 +114,10 @@ struct Streaming {
 }
 
 impl Watch {
-    /// Also follows the resources of kind `K`, which [`Watch::next_extended`] returns. Call it before the first event.
+    /// Also follows the resources of kind `K`, which snapshots and changes then have. Call it before the first event.
     ///
     /// `known` are those that the caller has at [`WatchOptions::last_revision`]. If a bookmark shows that they differ
-    /// from the registry's, the watch fetches a snapshot. A cluster of release 0.3 has none until it is upgraded.
+    /// from the registry's, the watch fetches a snapshot.
     #[must_use]
     pub fn with_resources<'a, K: Kind>(mut self, known: impl IntoIterator<Item = &'a Resource>) -> Self {
         self.request.kinds.push(K::NAME);
@@ -131,11 +130,6 @@ impl Watch {
     /// Returns [`WatchEvent::Disconnected`] for each failed attempt, and tries again after waits of up to one
     /// second.
     pub async fn next(&mut self) -> WatchEvent {
-        self.next_extended().await.inner
-    }
-
-    /// As [`Watch::next`], with the fields that snapshots and changes have gained since release 0.4.
-    pub async fn next_extended(&mut self) -> Extended<WatchEvent, FeedExtension> {
         loop {
             if let Some(event) = self.ready.pop_front() {
                 return event;
@@ -233,7 +227,6 @@ impl Watch {
             return;
         };
         let is_first = std::mem::take(is_at_first_event);
-        let mut extension = FeedExtension::default();
         let events = match received {
             Ok(FeedEvent::Leader(event)) => self.cursor.leader(&event).and_then(|()| {
                 self.dialer.attempts.set_leader(event.leader.as_ref());
@@ -242,24 +235,20 @@ impl Watch {
             Ok(FeedEvent::Bookmark(event)) => {
                 self.dialer.attempts.set_leader(event.leader.as_ref());
                 let revision = event.revision;
-                self.cursor.bookmark(event.inner).and_then(|events| {
+                let readable_prefixes = event.readable_prefixes.clone();
+                let resource_digest = event.resource_digest;
+                self.cursor.bookmark(event).and_then(|events| {
                     if is_first {
-                        self.access.resume(event.extension.readable_prefixes)?;
+                        self.access.resume(readable_prefixes)?;
                     }
                     if self.cursor.revision() == Some(revision) {
-                        self.resources.check(event.extension.resource_digest)?;
+                        self.resources.check(resource_digest)?;
                     }
                     Ok(events)
                 })
             }
-            Ok(FeedEvent::Snapshot(event)) => {
-                extension = event.extension;
-                self.cursor.snapshot(event.inner)
-            }
-            Ok(FeedEvent::Change(event)) => {
-                extension = event.extension;
-                self.cursor.change(event.inner)
-            }
+            Ok(FeedEvent::Snapshot(event)) => self.cursor.snapshot(event),
+            Ok(FeedEvent::Change(event)) => self.cursor.change(event),
             Err(reason) => Err(reason),
         };
         match events {
@@ -273,20 +262,15 @@ impl Watch {
                         }
                         _ => self.dialer.backoff.ease(FAILURES_AFTER_DELIVERY),
                     }
-                    match event {
-                        WatchEvent::Snapshot(_) => {
-                            self.resources.snapshot(&extension);
-                            self.access.set(extension.readable_prefixes.clone());
+                    match &event {
+                        WatchEvent::Snapshot(snapshot) => {
+                            self.resources.snapshot(snapshot);
+                            self.access.set(snapshot.readable_prefixes.clone());
                         }
-                        WatchEvent::Change(_) => self.resources.change(&extension),
+                        WatchEvent::Change(change) => self.resources.change(change),
                         _ => {}
                     }
-                    self.ready.push_back(match event {
-                        WatchEvent::Snapshot(_) | WatchEvent::Change(_) => {
-                            Extended { inner: event, extension: std::mem::take(&mut extension) }
-                        }
-                        _ => event.into(),
-                    });
+                    self.ready.push_back(event);
                 }
             }
         }
@@ -324,7 +308,7 @@ impl Watch {
 
     fn report(&mut self, endpoint: Endpoint, reason: DisconnectReason) {
         tracing::debug!(%endpoint, %reason, "watch disconnected");
-        self.ready.push_back(WatchEvent::Disconnected(Disconnected { endpoint, reason }).into());
+        self.ready.push_back(WatchEvent::Disconnected(Disconnected { endpoint, reason }));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kenger_types::feed::FeedExtension;
+use kenger_types::feed::{ChangeEvent, SnapshotEvent};
 use kenger_types::resource::{Resource, ResourceKey};
 use kenger_types::{FeedDigest, Revision};
 
@@ -17,19 +17,19 @@ impl KnownResources {
         self.0.extend(resources.into_iter().map(|resource| (resource.key(), resource.mod_revision)));
     }
 
-    pub(super) fn snapshot(&mut self, event: &FeedExtension) {
+    pub(super) fn snapshot(&mut self, event: &SnapshotEvent) {
         self.0.clear();
         self.extend(&event.resources);
     }
 
-    pub(super) fn change(&mut self, event: &FeedExtension) {
+    pub(super) fn change(&mut self, event: &ChangeEvent) {
         for key in &event.deleted_resources {
             self.0.remove(key);
         }
         self.extend(&event.resources);
     }
 
-    /// Members of release 0.3 send no digest.
+    /// A bookmark has no digest if the member is ahead of it.
     pub(super) fn check(&self, expected: Option<FeedDigest>) -> Result<(), DisconnectReason> {
         let parts = self.0.iter().map(|(key, revision)| FeedDigest::of_resource(key, *revision));
         match expected {

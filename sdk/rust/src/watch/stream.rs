@@ -6,10 +6,8 @@ use std::time::Duration;
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, LOCATION};
 use http::{Method, StatusCode};
 use kenger_types::api::{header, path};
-use kenger_types::feed::{
-    BookmarkEvent, BookmarkExtension, ChangeEvent, EventName, FeedExtension, LeaderEvent, SnapshotEvent,
-};
-use kenger_types::{ClusterId, Extended, GatewayName, NamespaceName, ProcessId, Revision};
+use kenger_types::feed::{BookmarkEvent, ChangeEvent, EventName, LeaderEvent, SnapshotEvent};
+use kenger_types::{ClusterId, GatewayName, NamespaceName, ProcessId, Revision};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -155,7 +153,7 @@ pub(super) async fn open(transport: AnyTransport, request: RequestBuilder) -> Re
     let body = tokio::time::timeout(HEADERS_TIMEOUT, excerpt(&mut response)).await.unwrap_or_default();
     Err(OpenError::Other(match check_response(status, &body) {
         Ok(()) => DisconnectReason::Unexpected(format!("HTTP {status}, but no event stream")),
-        Err(AttemptError::Refused(error, _)) => DisconnectReason::Refused(error),
+        Err(AttemptError::Refused(error)) => DisconnectReason::Refused(error),
         Err(
             AttemptError::NotDone(_, reason)
             | AttemptError::ConnectTimeout(reason)
@@ -182,9 +180,9 @@ async fn excerpt(response: &mut TransportResponse) -> Vec<u8> {
 /// An event of the feed as the member sent it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum FeedEvent {
-    Snapshot(Extended<SnapshotEvent, FeedExtension>),
-    Change(Extended<ChangeEvent, FeedExtension>),
-    Bookmark(Extended<BookmarkEvent, BookmarkExtension>),
+    Snapshot(SnapshotEvent),
+    Change(ChangeEvent),
+    Bookmark(BookmarkEvent),
     Leader(LeaderEvent),
 }
 

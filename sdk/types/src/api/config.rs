@@ -87,6 +87,9 @@ pub struct ConfigDelete {
 
 /// The answer of `config/list` and `config/search`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+// Generated clients use this name.
+#[schemars(rename = "ConfigPageWithConfigPageExtension")]
+#[non_exhaustive]
 pub struct ConfigPage {
     /// The number of entries on all pages.
     pub total: u64,
@@ -96,12 +99,6 @@ pub struct ConfigPage {
     pub page_size: u64,
     /// The entries of this page, sorted by key. A search begins with the entry whose key is the searched text.
     pub items: Vec<ConfigEntry>,
-}
-
-/// The fields that [extend](crate::Extended) a [`ConfigPage`] since release 0.10.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct ConfigPageExtension {
     /// The keys to which the token limits the entries. Absent if it may read all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub readable_prefixes: Option<ReadablePrefixes>,

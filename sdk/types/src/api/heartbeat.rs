@@ -24,6 +24,7 @@ pub struct HeartbeatBatch {
 
 /// Answer to a heartbeat of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct HeartbeatAck {
     /// Always online: a heartbeat brings an offline node back.
     pub status: NodeStatus,
@@ -31,11 +32,26 @@ pub struct HeartbeatAck {
     pub ttl_seconds: u32,
 }
 
+impl HeartbeatAck {
+    /// Acknowledges a heartbeat.
+    pub fn new(status: NodeStatus, ttl_seconds: u32) -> Self {
+        Self { status, ttl_seconds }
+    }
+}
+
 /// Answer to a [`HeartbeatBatch`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct HeartbeatBatchAck {
     /// One result for each node, in the order of the request.
     pub nodes: Vec<HeartbeatBatchItem>,
+}
+
+impl HeartbeatBatchAck {
+    /// Acknowledges a batch with these outcomes.
+    pub fn new(nodes: Vec<HeartbeatBatchItem>) -> Self {
+        Self { nodes }
+    }
 }
 
 /// The result for one node of a [`HeartbeatBatch`].

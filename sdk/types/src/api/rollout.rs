@@ -5,11 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::rollout_request::{RolloutRequest, seconds};
 use crate::reason::{Reason, legacy};
-use crate::rollout::{Evidence, Replacement, Rollout, RolloutSettings, RolloutState, Steps};
+use crate::rollout::{Evidence, Rollout, RolloutState};
 use crate::rollout_options::RolloutOptions;
-use crate::{NamespaceName, Revision, ServiceVersion};
+use crate::{NamespaceName, Revision};
 
 pub(crate) mod paths {
     /// `GET`: the [rollouts](super::NamespaceRollouts) of all namespaces, or of those in `ns`.
@@ -26,101 +25,6 @@ pub(crate) mod paths {
     pub const ROLLOUT_ABORT: &str = "/api/upstream/rollout/abort";
     /// `POST` [`RolloutAccept`](super::RolloutAccept), responds with [`AcceptedPaths`](super::AcceptedPaths).
     pub const ROLLOUT_ACCEPT: &str = "/api/upstream/rollout/accept";
-}
-
-/// Body of `rollout/start` with the fields of release 0.3. [`RolloutRequest`] has all fields.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct RolloutStart {
-    /// The name of the namespace.
-    #[serde(alias = "namespace")]
-    pub ns: NamespaceName,
-    /// The new version. It may have no nodes yet.
-    pub to: ServiceVersion,
-    /// The old version. Needed only if the namespace has nodes of several versions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub from: Option<ServiceVersion>,
-    /// Other services of the same release: a request gets either only their new versions or only the old ones, and if one
-    /// of them fails, all are rolled back. At most 15.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub with: Vec<Replacement>,
-    /// The shares of the new version. Default: 1, 5, 25, 50 and 100 percent.
-    #[serde(default)]
-    pub steps: Steps,
-    /// See [`RolloutSettings::step_seconds`]; also for the next fields.
-    #[serde(default, deserialize_with = "seconds", skip_serializing_if = "Option::is_none")]
-    pub step_seconds: Option<u32>,
-    /// See [`RolloutSettings::bake_seconds`].
-    #[serde(default, deserialize_with = "seconds", skip_serializing_if = "Option::is_none")]
-    pub bake_seconds: Option<u32>,
-    /// See [`RolloutSettings::warm_up_seconds`].
-    #[serde(default, deserialize_with = "seconds", skip_serializing_if = "Option::is_none")]
-    pub warm_up_seconds: Option<u32>,
-    /// See [`RolloutSettings::manual`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub manual: bool,
-    /// See [`RolloutSettings::quiet_ok`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub quiet_ok: bool,
-    /// See [`RolloutSettings::hold_new`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub hold_new: bool,
-    /// Start it although this version was rolled back or aborted before.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub again: bool,
-    /// Abort the present rollout of the namespace, if there is one.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub replace: bool,
-    /// If set, the request is refused unless the namespace's `mod_revision` equals it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub if_revision: Option<Revision>,
-}
-
-impl RolloutStart {
-    /// Rolls out a version with the default steps and rules.
-    pub fn new(ns: NamespaceName, to: ServiceVersion) -> Self {
-        Self {
-            ns,
-            to,
-            from: None,
-            with: Vec::new(),
-            steps: Steps::default(),
-            step_seconds: None,
-            bake_seconds: None,
-            warm_up_seconds: None,
-            manual: false,
-            quiet_ok: false,
-            hold_new: false,
-            again: false,
-            replace: false,
-            if_revision: None,
-        }
-    }
-
-    /// Returns the rules, with defaults for the fields that are absent.
-    pub fn settings(&self) -> RolloutSettings {
-        RolloutRequest::from(self.clone()).settings()
-    }
-}
-
-impl From<RolloutStart> for RolloutRequest {
-    fn from(start: RolloutStart) -> Self {
-        Self {
-            from: start.from,
-            with: start.with,
-            steps: Some(start.steps),
-            step_seconds: start.step_seconds,
-            bake_seconds: start.bake_seconds,
-            warm_up_seconds: start.warm_up_seconds,
-            manual: start.manual.then_some(true),
-            quiet_ok: start.quiet_ok.then_some(true),
-            hold_new: start.hold_new.then_some(true),
-            again: start.again,
-            replace: start.replace,
-            if_revision: start.if_revision,
-            ..Self::new(start.ns, start.to)
-        }
-    }
 }
 
 /// Body of `rollout/pause`, `resume`, `promote` and `abort`. If the rollout belongs to a release of several services, the request
@@ -209,7 +113,8 @@ pub struct AcceptedPaths {
     pub changed_paths: Vec<String>,
 }
 
-/// The fields that [extend](crate::Extended) responses about the last rollout of a namespace since release 0.4.
+/// The fields that [extend](crate::Extended) responses about the last rollout of a namespace. A [`Rollout`]
+/// itself is stored by position, and cannot gain them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 #[non_exhaustive]
@@ -251,12 +156,12 @@ impl RolloutDetails {
         self.coded_verdict = Some(verdict);
     }
 
-    /// Returns the verdict, whatever the member's release.
+    /// Returns the verdict.
     pub fn verdict_reason(&self) -> Option<Reason> {
         Some(legacy::resolve(self.verdict.as_ref()?, self.coded_verdict.as_ref()))
     }
 
-    /// Returns the reason of a listed rollout, whatever the member's release. `None` if it has none.
+    /// Returns the reason of a listed rollout. `None` if it has none.
     pub fn reason(&self, rollout: &Rollout) -> Option<Reason> {
         let coded = self.coded_reasons.get(&rollout.id);
         (!rollout.reason.is_empty()).then(|| legacy::resolve(&rollout.reason, coded))
@@ -265,6 +170,7 @@ impl RolloutDetails {
 
 /// The rollouts of a namespace in the answer of `rollout/list`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct NamespaceRollouts {
     /// The name of the namespace.
     pub ns: NamespaceName,
@@ -273,6 +179,13 @@ pub struct NamespaceRollouts {
     /// The present figures of the active rollout, if gateways report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub now: Option<RolloutNow>,
+}
+
+impl NamespaceRollouts {
+    /// Returns the rollouts without current stats.
+    pub fn new(ns: NamespaceName, rollouts: Vec<Rollout>) -> Self {
+        Self { ns, rollouts, now: None }
+    }
 }
 
 /// The figures of an active rollout.

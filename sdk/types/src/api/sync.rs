@@ -28,6 +28,7 @@ pub struct SyncEnvelope {
 
 /// One namespace in a [`SyncEnvelope`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct SyncNamespace {
     /// The path of health checks for nodes that have none of their own.
     pub health_path: HealthPath,
@@ -38,6 +39,7 @@ pub struct SyncNamespace {
 
 /// One node in a [`SyncEnvelope`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct SyncNode {
     /// The address or host name at which the node is reached.
     pub host: Host,
@@ -50,4 +52,11 @@ pub struct SyncNode {
     /// Key-value pairs that the service registered.
     #[serde(default, skip_serializing_if = "Metadata::is_empty")]
     pub metadata: Metadata,
+}
+
+impl SyncNode {
+    /// Returns a node without metadata.
+    pub fn new(host: Host, port: Port, weight: Weight, health_path: HealthPath) -> Self {
+        Self { host, port, weight, health_path, metadata: Metadata::default() }
+    }
 }

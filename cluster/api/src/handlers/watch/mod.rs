@@ -8,12 +8,10 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use axum::response::Response;
 use kenger_cluster::{FeedFilter, Reader};
 use kenger_types::api::header;
-use kenger_types::feed::{
-    BookmarkEvent, BookmarkExtension, ChangeEvent, FeedExtension, LeaderEvent, SnapshotEvent,
-};
+use kenger_types::feed::{BookmarkEvent, ChangeEvent, LeaderEvent, SnapshotEvent};
 use kenger_types::limits::FILTER_MAX_KINDS;
 use kenger_types::resource::KindName;
-use kenger_types::{ClusterId, ErrorCode, Extended, Revision};
+use kenger_types::{ClusterId, ErrorCode, Revision};
 
 use crate::access::{Caller, reader};
 use crate::admission::rejection;
@@ -37,9 +35,9 @@ impl Reply for Feed {
 
     fn describe(description: &mut Description<'_>) {
         description.opaque_response("text/event-stream", "Server-sent events with JSON data:");
-        description.event::<Extended<SnapshotEvent, FeedExtension>>("snapshot");
-        description.event::<Extended<ChangeEvent, FeedExtension>>("change");
-        description.event::<Extended<BookmarkEvent, BookmarkExtension>>("bookmark");
+        description.event::<SnapshotEvent>("snapshot");
+        description.event::<ChangeEvent>("change");
+        description.event::<BookmarkEvent>("bookmark");
         description.event::<LeaderEvent>("leader");
 
         description.request_header::<Revision>(LAST_EVENT_ID.as_str(), "Takes precedence over `since`.");

@@ -15,8 +15,8 @@ use futures_util::{StreamExt, stream};
 use kenger_cluster::connections::InUse;
 use kenger_cluster::{FeedItem, Leadership, Reader, Subscription};
 use kenger_types::api::header;
-use kenger_types::feed::{BookmarkEvent, BookmarkExtension, LeaderEvent};
-use kenger_types::{ClusterId, Extended, Revision};
+use kenger_types::feed::{BookmarkEvent, LeaderEvent};
+use kenger_types::{ClusterId, Revision};
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
@@ -208,22 +208,21 @@ impl EventStream {
         }
         let (state, filter) = (self.api.member().state(), self.subscription.filter());
         let has_digest = state.revision() == revision && !filter.is_config();
-        let inner = BookmarkEvent {
-            cluster_id: self.cluster_id,
+        let mut event = BookmarkEvent::new(
+            self.cluster_id,
             revision,
-            member_id: self.api.member().id(),
-            leader: self.api.member().leadership().leader,
-            wants_report,
-            digest: has_digest.then(|| state.feed_digest(|namespace| filter.wants(namespace))),
-        };
-        let mut extension = BookmarkExtension::default();
+            self.api.member().id(),
+            self.api.member().leadership().leader,
+        );
+        event.wants_report = wants_report;
+        event.digest = has_digest.then(|| state.feed_digest(|namespace| filter.wants(namespace)));
         if has_digest {
-            extension.resource_digest = filter.resource_digest(&state);
+            event.resource_digest = filter.resource_digest(&state);
         }
         if self.phase == Phase::Begin {
-            extension.readable_prefixes = filter.key_prefixes();
+            event.readable_prefixes = filter.key_prefixes();
         }
-        self.send(revision, events::bookmark(&Extended { inner, extension }))
+        self.send(revision, events::bookmark(&event))
     }
 
     fn send(&mut self, revision: Revision, event: Bytes) -> Bytes {
@@ -243,11 +242,11 @@ impl EventStream {
     /// Returns the last event of the stream.
     fn end(&mut self, reason: &str) -> Bytes {
         self.phase = Phase::Ended;
-        events::leader(&LeaderEvent {
-            cluster_id: self.cluster_id,
-            reason: reason.to_owned(),
-            leader: self.leadership.borrow().leader.clone(),
-        })
+        events::leader(&LeaderEvent::new(
+            self.cluster_id,
+            reason.to_owned(),
+            self.leadership.borrow().leader.clone(),
+        ))
     }
 }
 

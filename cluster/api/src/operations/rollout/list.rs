@@ -67,10 +67,10 @@ fn view(
     extension.changed_paths =
         changed.filter(|name| !extension.options.accepted.contains(*name)).cloned().collect();
 
-    let inner = NamespaceRollouts {
-        ns: namespace.name.clone(),
-        rollouts: namespace.rollouts.iter().rev().map(|rollout| Rollout::clone(rollout)).collect(),
-        now: now.map(|now| now.inner),
-    };
+    let mut inner = NamespaceRollouts::new(
+        namespace.name.clone(),
+        namespace.rollouts.iter().rev().map(|rollout| Rollout::clone(rollout)).collect(),
+    );
+    inner.now = now.map(|now| now.inner);
     Extended { inner, extension }
 }

@@ -32,12 +32,12 @@ struct Entry {
 pub(super) async fn run(client: &Client, args: ConfigImportArgs, output: Output) -> Result<(), CommandError> {
     let bytes = input::read_bytes(&args.file, FILE_MAX_BYTES)?;
     let query = ConfigQuery { page_size: Some(CONFIG_MAX_ENTRIES), ..ConfigQuery::default() };
-    let page = client.config_extended(&query).await?.data;
-    let stored: Stored = page.inner.items.into_iter().map(|it| (it.key.clone(), it)).collect();
+    let page = client.config(&query).await?.data;
+    let stored: Stored = page.items.into_iter().map(|it| (it.key.clone(), it)).collect();
     let entries = parse(&bytes, args.nacos_namespace.as_deref(), &stored)
         .map_err(|error| CommandError::Usage(format!("{}: {error}", input::name(&args.file))))?;
     // Such an entry would look new, whether or not it exists.
-    if let Some(prefixes) = &page.extension.readable_prefixes
+    if let Some(prefixes) = &page.readable_prefixes
         && let Some(text) = entries.iter().find_map(|entry| prefixes.explain(entry.key.as_str()))
     {
         return Err(CommandError::Denied(format!("{text}, so nothing was changed")));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use kenger_sdk::{Client, Endpoint, Error, GatewayNode, NodeQuery};
 use kenger_types::api::NodeAddress;
-use kenger_types::{Extended, Host, NamespaceName, Node, NodeExtension, NodeStatus, Port, Timestamp, Weight};
+use kenger_types::{Host, NamespaceName, Node, NodeStatus, Port, Timestamp, Weight};
 use serde::Serialize;
 
 use crate::args::NodeListArgs;
@@ -23,7 +23,7 @@ pub(super) async fn run(client: &Client, args: NodeListArgs, output: Output) -> 
         Some(gateway) => Some(GatewayView::fetch(gateway, output).await?),
         None => None,
     };
-    let nodes = match client.nodes_extended(&query).await {
+    let nodes = match client.nodes(&query).await {
         Ok(answer) => {
             remark_staleness(&answer, stale.stale, output);
             answer.data
@@ -57,7 +57,7 @@ struct Listed {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Entry {
-    Known(Extended<Node, NodeExtension>),
+    Known(Node),
     /// Known to the gateway only.
     Unknown(NodeAddress),
 }
@@ -160,8 +160,7 @@ fn text(nodes: &[Listed], with_namespace: bool, wide: bool) -> String {
         };
         row.resize(columns_of_registry, String::new());
         if with_namespace {
-            let (Entry::Known(Extended { inner: Node { ns, .. }, .. })
-            | Entry::Unknown(NodeAddress { ns, .. })) = node;
+            let (Entry::Known(Node { ns, .. }) | Entry::Unknown(NodeAddress { ns, .. })) = node;
             row.insert(0, ns.to_string());
         }
         if let Some(GatewayStatus { gateway_weight, gateway }) = gateway {
@@ -175,21 +174,19 @@ fn text(nodes: &[Listed], with_namespace: bool, wide: bool) -> String {
     table.render()
 }
 
-fn row(node: &Extended<Node, NodeExtension>, now: Timestamp) -> Vec<String> {
+fn row(node: &Node, now: Timestamp) -> Vec<String> {
     vec![
         node.host.authority(node.port),
         match node.draining_weight {
             Some(_) => "draining".to_owned(),
-            None if node.extension.not_serving && node.status == NodeStatus::Online => {
-                "not serving".to_owned()
-            }
+            None if node.not_serving && node.status == NodeStatus::Online => "not serving".to_owned(),
             None if node.held && node.status == NodeStatus::Online => "standby".to_owned(),
             None => node.status.to_string(),
         },
         node.draining_weight.unwrap_or(node.weight).to_string(),
         node.registered_weight.to_string(),
         shortened(node.metadata.version().unwrap_or_default()),
-        match node.extension.is_static {
+        match node.is_static {
             true => "static".to_owned(),
             false => node.last_heartbeat.map_or_else(String::new, |heard| since(heard, now)),
         },

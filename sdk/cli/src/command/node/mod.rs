@@ -62,7 +62,7 @@ async fn register(client: &Client, args: NodeRegisterArgs, output: Output) -> Re
     };
     let node = match args.is_static {
         true => client.register_static(&body).await?,
-        false => client.register(&body).await?.into(),
+        false => client.register(&body).await?,
     };
     output.done(&node, || {
         let kept = match node.weight == node.registered_weight {
@@ -71,7 +71,7 @@ async fn register(client: &Client, args: NodeRegisterArgs, output: Output) -> Re
         };
         let (address, ns) = (node.host.authority(node.port), &node.ns);
         let held = if node.held { "; standby: the split has no share for its version" } else { "" };
-        let kind = if node.extension.is_static { "static, " } else { "" };
+        let kind = if node.is_static { "static, " } else { "" };
         format!(
             "{address} registered in {ns:?} ({kind}weight {}{kept}, revision {}){held}",
             node.weight, node.mod_revision

@@ -52,7 +52,7 @@ pub(super) async fn promote(
     if unconfirmed_step.is_none_or(|earlier| earlier < step) && step <= current.step {
         pending.record(step);
     }
-    let outcome = match client.promote_rollout_from(&body).await {
+    let outcome = match client.promote_rollout(&body).await {
         Err(unknown @ Error::OutcomeUnknown { .. }) => resolve(client, &body).await.unwrap_or(Err(unknown)),
         known => known,
     };
@@ -80,7 +80,7 @@ async fn resolve(client: &Client, body: &RolloutPromote) -> Option<Result<Rollou
             return Some(Ok(rollout));
         }
 
-        match client.promote_rollout_from(body).await {
+        match client.promote_rollout(body).await {
             Err(error) if error.code() != Some(ErrorCode::Conflict) => {}
             known => return Some(known),
         }

@@ -30,7 +30,7 @@ pub(super) async fn last_rollout(
     ns: &NamespaceName,
     stale: bool,
 ) -> Result<Option<(Service, Rollout)>, CommandError> {
-    let Some(service) = client.rollouts_with_details(Some(ns), consistency(stale)).await?.data.pop() else {
+    let Some(service) = client.rollouts(Some(ns), consistency(stale)).await?.data.pop() else {
         find_namespace(client, ns, stale).await?;
         return Ok(None);
     };
@@ -45,11 +45,8 @@ pub(super) async fn release(
     stale: bool,
 ) -> Result<Vec<Service>, CommandError> {
     let (found, Rollout { id, with, .. }) = find(client, ns, stale).await?;
-    let all = if with.is_empty() {
-        Vec::new()
-    } else {
-        client.rollouts_with_details(None, consistency(stale)).await?.data
-    };
+    let all =
+        if with.is_empty() { Vec::new() } else { client.rollouts(None, consistency(stale)).await?.data };
     let others = all.into_iter().filter(|other| with.contains(&other.ns));
     let mut services: Vec<_> = iter::once(found).chain(others).collect();
     for service in &mut services {

@@ -30,7 +30,7 @@ pub(super) async fn start(
 ) -> Result<(), CommandError> {
     let waits = args.wait;
     let body = request(args)?;
-    let rollout = client.start_rollout_with_options(&body).await?;
+    let rollout = client.start_rollout(&body).await?;
 
     let plan = if output.is_json() { Ok(String::new()) } else { plan(client, &body, &rollout).await };
     // The exit code of a failed read would claim that nothing was done.
@@ -55,7 +55,7 @@ pub(super) async fn start(
 
 async fn first_suggestion(client: &Client, ns: &NamespaceName) -> Option<String> {
     // Only gateways know the pages.
-    client.gateways_with_diagnostics().await.ok()?.first()?;
+    client.gateways().await.ok()?.first()?;
     loop {
         let (service, rollout) = find(client, ns, false).await.ok()?;
         let lines = suggestion(&service.extension);
@@ -137,7 +137,7 @@ async fn plan(
     body: &RolloutRequest,
     rollout: &Extended<Rollout, RolloutDetails>,
 ) -> Result<String, CommandError> {
-    let gateways = client.gateways_with_diagnostics().await?;
+    let gateways = client.gateways().await?;
     let mut traffic = Traffic {
         requests_per_second: f64::INFINITY,
         checks: checks(client, &body.ns, &rollout.extension.options).await,

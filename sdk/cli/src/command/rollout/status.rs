@@ -134,7 +134,7 @@ pub(super) async fn list(
     stale: bool,
     output: Output,
 ) -> Result<(), CommandError> {
-    let answer = client.rollouts_with_details(ns, consistency(stale)).await?;
+    let answer = client.rollouts(ns, consistency(stale)).await?;
     remark_staleness(&answer, stale, output);
     let found = answer.data;
     let if_empty = "there was no rollout yet; `rollout start` begins one";

@@ -61,7 +61,7 @@ pub(super) async fn run(
     let resolved = url.resolve(&routes).map_err(|error| unmatched(error, table, &url, group))?;
     let found = &resolved.found;
 
-    let gateways = client.gateways_with_diagnostics().await?;
+    let gateways = client.gateways().await?;
     let serving: Vec<_> = gateway::serving(&gateways, group).collect();
     let guards = resolved
         .guards

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
+use kenger_testkit::with;
 use kenger_types::{ApiError, ErrorCode, NodeId, NodeStatus, Revision, Timestamp};
 
 use super::super::Registration;
@@ -87,15 +88,15 @@ impl Registry for FakeRegistry {
         self.with(|state| state.conditions.push(node.if_revision));
         self.call(Called::Register).await?;
         let (ns, host) = (node.ns.clone(), node.host.clone());
-        Ok(Node {
-            ttl_seconds: node.ttl_seconds,
-            ..Node::new(NodeId(1), ns, host, node.port, Timestamp::from_unix_ms(0), Revision(1))
-        })
+        Ok(with!(
+            Node::new(NodeId(1), ns, host, node.port, Timestamp::from_unix_ms(0), Revision(1)),
+            ttl_seconds = node.ttl_seconds
+        ))
     }
 
     async fn heartbeat(&self, _: &NodeAddress, _: Duration) -> Result<HeartbeatAck, Error> {
         let ttl_seconds = self.call(Called::Heartbeat).await?;
-        Ok(HeartbeatAck { status: NodeStatus::Online, ttl_seconds })
+        Ok(HeartbeatAck::new(NodeStatus::Online, ttl_seconds))
     }
 
     async fn drain(&self, drain: &NodeDrain) -> Result<DrainProgress, Error> {
@@ -106,7 +107,7 @@ impl Registry for FakeRegistry {
         }
         let (ns, host) = (drain.ns.clone(), drain.host.clone());
         let node = Node::new(NodeId(1), ns, host, drain.port, Timestamp::from_unix_ms(0), Revision(1));
-        Ok(DrainProgress { node, drained, last_node: false, waiting_for: Vec::new() })
+        Ok(with!(DrainProgress::new(node, Vec::new()), drained = drained))
     }
 
     async fn deregister(&self, _: &NodeDeregister) -> Result<(), Error> {

@@ -121,7 +121,7 @@ async fn drain_node(client: &Client, node: &Node, limit: Duration, streams: Stre
 /// Gateways before release 0.9 do not tell streams apart.
 async fn has_only_streams(client: &Client, progress: &DrainProgress) -> Result<bool> {
     client.refreshed_gateways().await?;
-    let mut gateways = client.gateways_with_diagnostics().await?;
+    let mut gateways = client.gateways().await?;
     gateways.retain(|gateway| gateway.diagnostics.streaming_nodes.contains(&progress.node.id));
     Ok(progress.waiting_for.iter().all(|delay| gateways.iter().any(|gateway| gateway.name == delay.gateway)))
 }
