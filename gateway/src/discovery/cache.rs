@@ -1,11 +1,12 @@
 //! Keeps the last known state of the registry in a file, so that a gateway can start without the registry.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kenger_types::Timestamp;
 use kenger_types::feed::SnapshotEvent;
+use kenger_types::{NamespaceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -31,8 +32,16 @@ const PAUSE_PER_WRITE_TIME: u32 = 20;
 pub(crate) struct Cached {
     /// The wall-clock time of the write.
     pub(crate) saved_at: Timestamp,
-    #[serde(flatten)]
-    pub(crate) scope: CacheScope,
+    /// Empty in files of releases 0.1 and 0.2: they may have no splits, but weights that express them, so that the gateway
+    /// needs a new snapshot.
+    #[serde(default)]
+    followed_with_splits: BTreeSet<NamespaceName>,
+    /// Since release 0.4.
+    #[serde(default)]
+    has_routes: bool,
+    /// Since release 0.4.
+    #[serde(default)]
+    has_all_namespaces: bool,
     pub(crate) snapshot: SnapshotEvent,
     /// The release that wrote the snapshot; empty before 0.4. Another release may have dropped extensions that it does not know.
     #[serde(default)]
@@ -42,6 +51,16 @@ pub(crate) struct Cached {
     pub(crate) local_stops: Vec<LocalStop>,
     #[serde(flatten)]
     pub(crate) ended_nodes: EndedNodes,
+}
+
+impl Cached {
+    pub(crate) fn scope(&self) -> CacheScope {
+        CacheScope {
+            namespaces: self.followed_with_splits.clone(),
+            has_routes: self.has_routes,
+            has_all_namespaces: self.has_all_namespaces,
+        }
+    }
 }
 
 /// Reads a cache file. Returns `None` if it does not exist.
@@ -92,11 +111,9 @@ async fn write(path: &Path, router: &Arc<Router>, status: &FeedStatus) -> bool {
         let cached = match router.copy() {
             Some(copy) => Some(Cached {
                 saved_at: wall_clock_now(),
-                scope: CacheScope {
-                    namespaces: router.fixed_namespaces(),
-                    has_routes: router.routes().is_some(),
-                    has_all_namespaces: router.follows_all_namespaces(),
-                },
+                followed_with_splits: router.fixed_namespaces(),
+                has_routes: router.routes().is_some(),
+                has_all_namespaces: router.follows_all_namespaces(),
                 snapshot: copy.into_snapshot(),
                 release: RELEASE.to_owned(),
                 local_stops,
@@ -134,7 +151,9 @@ mod tests {
         Cached {
             saved_at: Timestamp::from_unix_ms(1_234),
             release: String::new(),
-            scope: CacheScope { namespaces: ["demo".parse().unwrap()].into(), ..CacheScope::default() },
+            followed_with_splits: ["demo".parse().unwrap()].into(),
+            has_routes: false,
+            has_all_namespaces: false,
             snapshot,
             ended_nodes: EndedNodes::default(),
             local_stops: vec![LocalStop::new(
@@ -164,7 +183,10 @@ mod tests {
         body.as_object_mut().unwrap().remove("has_routes").unwrap();
         body.as_object_mut().unwrap().remove("has_all_namespaces").unwrap();
         let read: Cached = serde_json::from_value(body).unwrap();
-        assert_eq!(read, Cached { scope: CacheScope::default(), local_stops: Vec::new(), ..cached() });
+        assert_eq!(
+            read,
+            Cached { followed_with_splits: BTreeSet::new(), local_stops: Vec::new(), ..cached() }
+        );
     }
 
     #[test]

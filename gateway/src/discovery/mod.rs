@@ -57,7 +57,8 @@ pub(crate) async fn load_local_stops(file: PathBuf, router: &Router) {
 }
 
 fn restore(cached: Cached, file: &Path, router: &Router, status: &FeedStatus) {
-    let Cached { saved_at, scope, snapshot, release, local_stops, ended_nodes } = cached;
+    let scope = cached.scope();
+    let Cached { saved_at, snapshot, release, local_stops, ended_nodes, .. } = cached;
     warn_of_unreadable_resources(&snapshot.resources);
 
     let age_ms = wall_clock_now().unix_ms().saturating_sub(saved_at.unix_ms());

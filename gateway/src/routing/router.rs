@@ -12,7 +12,6 @@ use kenger_types::feed::{ChangeEvent, SnapshotEvent};
 use kenger_types::resource::{Kind, Resource};
 use kenger_types::route::{GroupName, Route};
 use kenger_types::{ClusterId, FeedDigest, NamespaceName, Revision};
-use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -45,18 +44,14 @@ pub(crate) enum FeedUpdate {
     Reached(Revision, Option<FeedDigest>),
 }
 
-/// What the gateway that wrote a cache has followed. Part of the cache file.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// What the gateway that wrote a cache has followed.
+#[derive(Debug)]
 pub(crate) struct CacheScope {
-    /// The namespaces that the gateway followed. The snapshot does not show whether others exist. Empty in files of releases
-    /// 0.1 and 0.2: they may have no splits, but weights that express them, so that the gateway needs a new snapshot.
-    #[serde(default, rename = "followed_with_splits")]
+    /// The snapshot does not show whether other namespaces exist.
     pub(crate) namespaces: BTreeSet<NamespaceName>,
-    /// The gateway followed routes, and therefore all namespaces. Since release 0.4.
-    #[serde(default)]
+    /// The gateway followed routes, and therefore all namespaces.
     pub(crate) has_routes: bool,
-    /// The gateway followed all namespaces, for routes or for DNS. Since release 0.4.
-    #[serde(default)]
+    /// The gateway followed all namespaces, for routes or for DNS.
     pub(crate) has_all_namespaces: bool,
 }
 
