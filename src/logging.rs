@@ -5,10 +5,11 @@ use std::collections::hash_map::Entry;
 use std::convert::Infallible;
 use std::fmt;
 use std::io::{self, IsTerminal};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_types::log::THROTTLED;
+use parking_lot::Mutex;
 use tracing::callsite::Identifier;
 use tracing::field::Field;
 use tracing::{Event, Subscriber};
@@ -62,7 +63,7 @@ impl Throttle {
 
     /// Logs the count of each repeated event. Its next occurrence is written again.
     pub(crate) fn summarize(&self) {
-        let repeated = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let repeated = std::mem::take(&mut *self.0.lock());
         for Repeated { first_message, unwritten } in repeated.into_values() {
             if unwritten > 0 {
                 tracing::warn!(count = unwritten, "repeated within a minute: {first_message}");
@@ -76,7 +77,7 @@ impl<S: Subscriber> Layer<S> for Throttle {
         if event.metadata().target() != THROTTLED {
             return true;
         }
-        let mut repeated = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut repeated = self.0.lock();
         match repeated.entry(event.metadata().callsite()) {
             Entry::Occupied(mut entry) => {
                 entry.get_mut().unwritten += 1;
@@ -105,7 +106,7 @@ mod tests {
 
     impl io::Write for Written {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
+            self.0.lock().write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -126,7 +127,7 @@ mod tests {
             throttle.summarize();
             knock(1_000);
         });
-        let text = String::from_utf8(written.0.lock().unwrap().clone()).unwrap();
+        let text = String::from_utf8(written.0.lock().clone()).unwrap();
         let messages: Vec<_> = text.lines().map(|line| line.split_once(": ").unwrap().1).collect();
         let expected = [
             "knock 0",

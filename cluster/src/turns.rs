@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Ends when it is dropped.
@@ -29,7 +30,7 @@ impl<K: Eq + Hash> Turns<K> {
     }
 
     fn semaphore(&self, key: K) -> Arc<Semaphore> {
-        let mut by_key = self.by_key.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_key = self.by_key.lock();
         by_key.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
             let semaphore = Arc::new(Semaphore::new(self.per_key_max));
             by_key.retain(|_, other| other.strong_count() > 0);
@@ -57,6 +58,6 @@ mod tests {
 
         drop(held);
         let _cart = take("cart");
-        assert_eq!(turns.by_key.lock().unwrap().len(), 1);
+        assert_eq!(turns.by_key.lock().len(), 1);
     }
 }

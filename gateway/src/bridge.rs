@@ -9,9 +9,10 @@
 use std::fs::read_to_string;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// `docker network connect` can move the published ports to another bridge.
@@ -31,7 +32,7 @@ pub fn set_behind_bridge() {
 }
 
 fn bridges() -> Option<MutexGuard<'static, Bridges>> {
-    Some(BRIDGES.get()?.lock().unwrap_or_else(PoisonError::into_inner))
+    Some(BRIDGES.get()?.lock())
 }
 
 pub(crate) fn is_bridge(address: IpAddr) -> bool {

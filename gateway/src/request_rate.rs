@@ -4,11 +4,11 @@
 //! since the last clear change of the rate, over at most a minute.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use kenger_types::NamespaceName;
 use kenger_types::gateway::NamespaceTraffic;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ pub(crate) struct RequestRates(Mutex<BTreeMap<NamespaceName, VecDeque<Sample>>>)
 impl RequestRates {
     /// Must be called every [`SAMPLE_INTERVAL`].
     pub(crate) fn sample(&self, traffic: BTreeMap<NamespaceName, NamespaceTraffic>, now: Instant) {
-        let mut history = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut history = self.0.lock();
         history.retain(|name, _| traffic.contains_key(name));
         for (name, traffic) in traffic {
             let samples = history.entry(name).or_default();
@@ -51,7 +51,7 @@ impl RequestRates {
         traffic: &BTreeMap<NamespaceName, NamespaceTraffic>,
         now: Instant,
     ) -> BTreeMap<NamespaceName, u64> {
-        let history = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let history = self.0.lock();
         let rates = history.iter().filter_map(|(name, samples)| {
             // A very short last interval would be mostly noise.
             let mut samples: Vec<_> =

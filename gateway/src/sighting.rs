@@ -1,9 +1,9 @@
 //! Remembers the last address that has caused a problem, so that reports can name it for some minutes.
 
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 const LIFETIME: Duration = Duration::from_mins(5);
@@ -14,13 +14,13 @@ pub(crate) struct Sighting(Mutex<Option<(IpAddr, Instant)>>);
 impl Sighting {
     /// Never waits, because every request of every worker may call it.
     pub(crate) fn record(&self, address: IpAddr) {
-        if let Ok(mut last) = self.0.try_lock() {
+        if let Some(mut last) = self.0.try_lock() {
             *last = Some((address, Instant::now()));
         }
     }
 
     pub(crate) fn recent(&self) -> Option<IpAddr> {
-        let (address, at) = (*self.0.lock().unwrap_or_else(PoisonError::into_inner))?;
+        let (address, at) = (*self.0.lock())?;
         (at.elapsed() < LIFETIME).then_some(address)
     }
 }

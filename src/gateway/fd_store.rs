@@ -5,10 +5,10 @@ use std::net::TcpListener;
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::parent_id;
-use std::sync::{Mutex, PoisonError};
 
 use kenger_deploy::process::notify::send_with_files;
 use kenger_gateway::{STORED_NAME, SocketStore};
+use parking_lot::Mutex;
 
 const SOCKETS_PER_MESSAGE: usize = 200;
 
@@ -32,11 +32,11 @@ impl SocketStore for FdStore {
             send_with_files(&format!("FDSTORE=1\nFDNAME={STORED_NAME}-receipt"), &[other.as_raw_fd()]);
             Ok(own)
         });
-        *self.receipt.lock().unwrap_or_else(PoisonError::into_inner) = receipt.ok();
+        *self.receipt.lock() = receipt.ok();
     }
 
     fn has_sockets(&self) -> bool {
-        let mut receipt = self.receipt.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut receipt = self.receipt.lock();
         let is_open = |own: &mut UnixStream| {
             own.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
         };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use kenger_state::NodeRecord;
 use kenger_types::api::{RolloutDetails, RolloutNow};
 use kenger_types::gateway::{Delay, ForgetOutcome, Gateway, GatewayReport, WithDiagnostics};
 use kenger_types::{Extended, GatewayName, NamespaceName, Revision};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -212,7 +213,7 @@ impl GatewayKeeper {
         &self,
         figures: BTreeMap<NamespaceName, Extended<RolloutNow, RolloutDetails>>,
     ) {
-        *lock(&self.shared.rollouts) = figures;
+        *self.shared.rollouts.lock() = figures;
     }
 
     /// Asks the gateways for reports to this leader, and returns those about a rollout of each of these namespaces.
@@ -222,7 +223,7 @@ impl GatewayKeeper {
     ) -> BTreeMap<NamespaceName, StepReports> {
         self.shared.refresh(self.shared.leader.env.now()).await;
         let now = self.shared.leader.env.now();
-        let table = lock(&self.shared.table);
+        let table = self.shared.table.lock();
         namespaces.into_iter().map(|name| (name.clone(), table.step_reports(name, now))).collect()
     }
 
@@ -247,12 +248,12 @@ impl GatewayKeeper {
 
     /// See [`GatewayTable::is_lost`]. Only the leader knows.
     pub(crate) fn is_lost(&self, node: &NodeRecord) -> Option<bool> {
-        lock(&self.shared.table).is_lost(node)
+        self.shared.table.lock().is_lost(node)
     }
 
     /// Notes that a client was sent data and may route by it. Gateways that report themselves may be noted, too.
     pub(crate) fn note(&self, reader: Reader) {
-        let mut notes = lock(&self.shared.notes);
+        let mut notes = self.shared.notes.lock();
         // Clients with ended tokens must leave room for the others.
         let room = if reader.rejection.is_some() { REJECTED_MAX } else { GATEWAYS_MAX };
         if notes.len() < room {
@@ -263,7 +264,7 @@ impl GatewayKeeper {
 
     /// Returns whether this member has the client in its list, which on a follower is some seconds old.
     pub(crate) fn knows(&self, reader: &Reader) -> bool {
-        lock(&self.shared.table).contains(&reader.key())
+        self.shared.table.lock().contains(&reader.key())
     }
 
     /// Notifies when gateways shall report at once.
@@ -342,7 +343,7 @@ impl Shared {
                     report.inner.revision = Revision(0);
                 }
                 let has_stopped = report.stopped;
-                let has_room = lock(&self.table).report(report, now);
+                let has_room = self.table.lock().report(report, now);
                 self.changed.send_replace(());
                 if has_stopped {
                     self.share_removal().await;
@@ -350,7 +351,7 @@ impl Shared {
                 if has_room { Ok(Answer::Noted) } else { Err(ReadError::TooMany(GATEWAYS_MAX)) }
             }
             Question::Readers(readers) => {
-                let mut table = lock(&self.table);
+                let mut table = self.table.lock();
                 readers.iter().for_each(|reader| table.note(reader.clone(), now));
                 drop(table);
                 self.changed.send_replace(());
@@ -358,7 +359,7 @@ impl Shared {
             }
             Question::List(after) => {
                 let newest = self.state.load().revision();
-                let (gateways, last) = lock(&self.table).list(after.as_ref(), newest, now);
+                let (gateways, last) = self.table.lock().list(after.as_ref(), newest, now);
                 Ok(Answer::Gateways(gateways, last))
             }
             Question::Delays { condition, wait_ms } => {
@@ -366,14 +367,14 @@ impl Shared {
                 let (done, delays) = self.hold(condition, until).await;
                 Ok(Answer::Delays(done, delays))
             }
-            Question::AllKnown => Ok(Answer::Known(lock(&self.table).known(now))),
-            Question::Rollouts => Ok(Answer::Rollouts(lock(&self.rollouts).clone())),
+            Question::AllKnown => Ok(Answer::Known(self.table.lock().known(now))),
+            Question::Rollouts => Ok(Answer::Rollouts(self.rollouts.lock().clone())),
             Question::Refresh => {
                 self.refresh(now).await;
                 Ok(Answer::Noted)
             }
             Question::Forget { name, silent_ms, force } => {
-                let outcome = lock(&self.table).forget(name, Duration::from_millis(*silent_ms), *force, now);
+                let outcome = self.table.lock().forget(name, Duration::from_millis(*silent_ms), *force, now);
                 if outcome.forgotten > 0 {
                     tracing::info!(gateway = %name, force = *force, "an operator has removed a gateway");
                     self.changed.send_replace(());
@@ -389,7 +390,7 @@ impl Shared {
         self.has_list.store(true, Ordering::Relaxed);
         // The leader knows more than an earlier one.
         if self.leader.observer.lead().is_none() {
-            lock(&self.table).adopt(readers, self.leader.env.now());
+            self.table.lock().adopt(readers, self.leader.env.now());
         }
     }
 
@@ -411,7 +412,7 @@ impl Shared {
             // Marked as seen before the table is read, so that no report is missed.
             changed.borrow_and_update();
             let now = self.leader.env.now();
-            let (done, mut delays) = lock(&self.table).delays(condition, now);
+            let (done, mut delays) = self.table.lock().delays(condition, now);
             delays.extend(self.first_reports(now));
             if delays.is_empty() || now >= until {
                 return (done, delays);
@@ -427,7 +428,7 @@ impl Shared {
         let asked_at = self.ask_for_reports(self.state.load().revision(), now);
         loop {
             changed.borrow_and_update();
-            if lock(&self.table).have_all_reported_since(asked_at) {
+            if self.table.lock().have_all_reported_since(asked_at) {
                 return;
             }
             if timeout_at(now + REFRESH_MAX, changed.changed()).await.is_err() {
@@ -439,7 +440,7 @@ impl Shared {
     /// Asks the gateways for reports, unless they were just asked for the same revision. Otherwise clients that wait for a
     /// silent gateway would keep all others busy. Returns the time of the last question.
     fn ask_for_reports(&self, revision: Revision, now: Instant) -> Instant {
-        let mut asked = lock(&self.asked);
+        let mut asked = self.asked.lock();
         match *asked {
             Some((last, at)) if revision <= last && now - at < ASK_AGAIN_AFTER => at,
             _ => {
@@ -460,7 +461,7 @@ impl Shared {
 
     /// Returns the time from which on this leader knows all gateways.
     fn complete_at(&self, term: LeadTerm, now: Instant) -> Instant {
-        let mut complete = lock(&self.complete);
+        let mut complete = self.complete.lock();
         match *complete {
             Some((known, at)) if known == term => at,
             _ => complete.insert((term, now + FIRST_REPORTS_WITHIN)).1,
@@ -503,7 +504,7 @@ impl Shared {
     }
 
     async fn share(&self, now: Instant) {
-        let question = Question::Known(lock(&self.table).known(now));
+        let question = Question::Known(self.table.lock().known(now));
         let others = self.leader.observer.others();
         join_all(others.iter().map(|address| self.ask_member(address, &question))).await;
     }
@@ -513,16 +514,12 @@ impl Shared {
         loop {
             self.noted.notified().await;
             tokio::time::sleep(NOTES_GATHER).await;
-            let readers: Vec<_> = std::mem::take(&mut *lock(&self.notes)).into_values().collect();
+            let readers: Vec<_> = std::mem::take(&mut *self.notes.lock()).into_values().collect();
             if let Err(error) = self.ask(&Question::Readers(readers)).await {
                 tracing::debug!(%error, "the leader did not get the notes about gateways");
             }
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn unexpected() -> ReadError {

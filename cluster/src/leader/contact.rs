@@ -1,10 +1,9 @@
 //! Remembers when this member last heard from a leader.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use kenger_types::MemberId;
 use openraft::alias::VoteOf;
 use openraft::vote::RaftLeaderId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -27,7 +26,7 @@ struct Contacts {
 
 impl LeaderContact {
     fn lock(&self) -> MutexGuard<'_, Contacts> {
-        self.contacts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.contacts.lock()
     }
 
     /// Records a request of the leader with this vote, after Raft has accepted the vote. `at` is the arrival of the

@@ -1,9 +1,9 @@
 //! Describes who leads, and notifies of changes.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use kenger_types::cluster::MemberAddress;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -62,14 +62,14 @@ impl LeadershipChanges {
 
     /// Returns for how long this member has led in `term`, if it was elected in that term.
     pub(crate) fn led_for(&self, term: LeadTerm) -> Option<Duration> {
-        let (elected, at) = (*self.elected.lock().unwrap_or_else(PoisonError::into_inner))?;
+        let (elected, at) = (*self.elected.lock())?;
         (elected == term).then(|| at.elapsed())
     }
 
     pub(super) fn update(&self, leadership: Leadership, lead: Option<LeadTerm>) {
         let is_other_lead = self.lead.send_if_modified(|known| std::mem::replace(known, lead) != lead);
         if let Some(term) = lead.filter(|term| is_other_lead && self.led_for(*term).is_none()) {
-            *self.elected.lock().unwrap_or_else(PoisonError::into_inner) = Some((term, Instant::now()));
+            *self.elected.lock() = Some((term, Instant::now()));
         }
 
         let mut is_other_leader = false;

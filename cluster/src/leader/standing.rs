@@ -1,6 +1,6 @@
 //! How well the known leader works for this member. `health` finds that out.
 
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Standing {
@@ -31,11 +31,11 @@ pub(super) struct TermStanding(Mutex<(u64, Standing)>);
 
 impl TermStanding {
     pub(super) fn set(&self, term: u64, standing: Standing) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = (term, standing);
+        *self.0.lock() = (term, standing);
     }
 
     pub(super) fn get(&self, term: u64) -> Standing {
-        let (found_in, standing) = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (found_in, standing) = *self.0.lock();
         if found_in == term { standing } else { Standing::default() }
     }
 }

@@ -4,13 +4,14 @@
 //! from it, and the session that the table belongs to. No code waits while it holds the lock.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_state::{Command, LeaseEffect, State};
 use kenger_types::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::clock::{LeaseClock, LeaseTime};
 use super::table::{LeaseStats, LeaseTable, Liveness, ProposedExpiry};
@@ -296,7 +297,7 @@ impl LeaseSessions {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

@@ -2,7 +2,7 @@
 //! resume the transfer.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_types::log::THROTTLED;
@@ -10,6 +10,7 @@ use kenger_types::problem::{Problem, Subject};
 use kenger_types::text::bytes;
 use kenger_types::{MemberId, reason};
 use openraft::Snapshot;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 use super::parts::Parts;
@@ -70,11 +71,11 @@ struct Progress {
 
 impl IncomingSnapshot {
     fn progress(&self) -> MutexGuard<'_, Option<Progress>> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock()
     }
 
     fn failure(&self) -> MutexGuard<'_, Option<Failure>> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failure.lock()
     }
 
     /// Records an error of the disk, and returns the response for the leader.

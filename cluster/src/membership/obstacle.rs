@@ -1,9 +1,10 @@
 //! Reports that this member cannot take part in a cluster until the operator does something.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_types::MemberId;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::env::Env;
@@ -41,7 +42,7 @@ impl Obstacles {
     /// Called each time when the obstacle is seen.
     pub(crate) fn report(&self, obstacle: Obstacle) {
         let now = self.env.now();
-        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.reported.lock();
         let is_known = reported.as_ref().is_some_and(|(at, known)| {
             *known == obstacle && now.saturating_duration_since(*at) < REPORT_INTERVAL
         });
@@ -53,12 +54,12 @@ impl Obstacles {
 
     /// Called when there is no obstacle any more.
     pub(crate) fn clear(&self) {
-        *self.reported.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.reported.lock() = None;
     }
 
     /// Called when this obstacle does not exist, whatever others do.
     pub(crate) fn withdraw(&self, obstacle: &Obstacle) {
-        self.reported.lock().unwrap_or_else(PoisonError::into_inner).take_if(|(_, known)| known == obstacle);
+        self.reported.lock().take_if(|(_, known)| known == obstacle);
     }
 
     /// Returns what the operator has to do, if this member waits.
@@ -72,7 +73,7 @@ impl Obstacles {
     }
 
     fn current(&self) -> Option<Obstacle> {
-        let reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let reported = self.reported.lock();
         let (_, obstacle) = reported.as_ref()?;
         let has_joined = !matches!(obstacle, Obstacle::OlderData(_) | Obstacle::NotAdded)
             && self.identity.cluster().is_some();

@@ -1,9 +1,9 @@
 //! Addresses of members that have moved. The membership has their new addresses only after a leader could reach them there.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kenger_types::{Incarnation, MemberId};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::identity::{PeerAddress, PeerIdentity};
 use crate::config::StaticMember;
@@ -22,7 +22,7 @@ impl AddressBook {
     }
 
     fn announced(&self) -> MutexGuard<'_, BTreeMap<MemberId, (Incarnation, StaticMember)>> {
-        self.announced.lock().unwrap_or_else(PoisonError::into_inner)
+        self.announced.lock()
     }
 
     /// Remembers the addresses that a member has announced.

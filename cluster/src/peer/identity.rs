@@ -5,10 +5,11 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use kenger_types::{ClusterId, Incarnation, MemberId};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::config::MemberConfig;
@@ -129,7 +130,7 @@ impl LocalIdentity {
     }
 
     fn adopt_and_wait(&self, cluster: ClusterId) -> Result<(), StartError> {
-        let mut stored = self.stored.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stored = self.stored.lock();
         match stored.cluster_id {
             Some(known) if known == cluster => return Ok(()),
             Some(known) => {

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use kenger_types::MemberId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -75,7 +76,7 @@ impl Peers {
 
     /// Returns when each member last forwarded a write to this one.
     pub(crate) fn forwarded_at(&self) -> MutexGuard<'_, BTreeMap<MemberId, Instant>> {
-        self.forwarded_at.lock().unwrap_or_else(PoisonError::into_inner)
+        self.forwarded_at.lock()
     }
 
     /// Sends a request and waits for the answer, for at most `limit` in total.
@@ -177,7 +178,7 @@ impl Peers {
     }
 
     fn link(&self, to: &PeerAddress, purpose: Purpose) -> Arc<Link> {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         let link = links.get(&(to.member, purpose)).filter(|link| link.to == *to);
         if let Some(link) = link {
             return Arc::clone(link);
@@ -238,7 +239,7 @@ type Outcome = Result<Arc<Connection>, String>;
 
 impl Link {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns the connection, and opens it if necessary. All callers share one attempt, which continues

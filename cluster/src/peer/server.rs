@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use kenger_tls::peer::Protocol;
 use kenger_types::MemberId;
 use kenger_types::log::THROTTLED;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -271,8 +272,8 @@ impl Server {
         self.local.start_at(&PeerAddress { member, address, incarnation: None }).await
     }
 
-    fn known_addresses(&self) -> std::sync::MutexGuard<'_, VecDeque<IpAddr>> {
-        self.known_addresses.lock().unwrap_or_else(PoisonError::into_inner)
+    fn known_addresses(&self) -> MutexGuard<'_, VecDeque<IpAddr>> {
+        self.known_addresses.lock()
     }
 
     fn remember(&self, address: IpAddr) {

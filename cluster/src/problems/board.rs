@@ -1,9 +1,9 @@
 //! The problems that only this member can see, such as its failing backup. Each ends unless it is raised again.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use kenger_types::problem::{Problem, ProblemKey};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Maximum number of problems with one code, so that clients cannot hide those with another.
@@ -14,7 +14,7 @@ pub(crate) struct ProblemBoard(Mutex<BTreeMap<ProblemKey, (Problem, Instant)>>);
 
 impl ProblemBoard {
     pub(crate) fn raise(&self, problem: Problem, now: Instant, until: Instant) {
-        let mut raised = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut raised = self.0.lock();
         raised.retain(|_, (_, until)| now < *until);
 
         let key = problem.key();
@@ -25,7 +25,7 @@ impl ProblemBoard {
     }
 
     pub(crate) fn current(&self, now: Instant) -> Vec<Problem> {
-        let raised = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let raised = self.0.lock();
         raised.values().filter(|(_, until)| now < *until).map(|(problem, _)| problem.clone()).collect()
     }
 }

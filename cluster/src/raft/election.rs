@@ -7,11 +7,11 @@
 //! On a fast disk the pause ends long before the election timer does, so failover takes no longer.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kenger_types::MemberId;
 use openraft::vote::RaftLeaderId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep_until};
 
 use crate::config::Timing;
@@ -83,7 +83,7 @@ impl ElectionGate {
     /// # Errors
     /// The reason why it may not.
     pub(super) fn check_candidacy(&self) -> Result<(), &'static str> {
-        if self.env.now() < *self.abstention_end.lock().unwrap_or_else(PoisonError::into_inner) {
+        if self.env.now() < *self.abstention_end.lock() {
             return Err("another member would lead better");
         }
         self.check_pre_vote()
@@ -91,7 +91,7 @@ impl ElectionGate {
 
     /// Gives the other members a head start in an election. It ends, because only this member may have the log to win.
     pub(crate) fn abstain_for(&self, time: Duration) {
-        *self.abstention_end.lock().unwrap_or_else(PoisonError::into_inner) = self.env.now() + time;
+        *self.abstention_end.lock() = self.env.now() + time;
     }
 
     /// A muted leader sends neither heartbeats nor entries, so its followers elect another one. Unlike a transfer, that needs
@@ -123,7 +123,7 @@ impl ElectionGate {
     }
 
     fn transfer_end(&self) -> MutexGuard<'_, Instant> {
-        self.transfer_end.lock().unwrap_or_else(PoisonError::into_inner)
+        self.transfer_end.lock()
     }
 }
 

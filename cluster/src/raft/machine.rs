@@ -7,8 +7,8 @@
 //! share one publication. Each still has its own revision and event.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 use futures_util::{Stream, StreamExt};
@@ -17,6 +17,7 @@ use kenger_state::{Applied, Command, State};
 use openraft::alias::{SnapshotOf, StoredMembershipOf};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::past_members::PastMembers;
@@ -111,7 +112,7 @@ impl MachineStats {
     }
 
     fn lock_last_snapshot_at(&self) -> MutexGuard<'_, Instant> {
-        self.last_snapshot_at.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last_snapshot_at.lock()
     }
 }
 

@@ -1,10 +1,11 @@
 //! Remembers which data directories have belonged to the cluster. That tells a removed member from one whose addition was lost.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kenger_types::Incarnation;
 use openraft::alias::StoredMembershipOf;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::raft_types::TypeConfig;
 
@@ -36,6 +37,6 @@ impl PastMembers {
     }
 
     fn lock(&self) -> MutexGuard<'_, Directories> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use kenger_types::MemberId;
 use kenger_types::log::THROTTLED;
 use kenger_types::text::bytes;
 use openraft::raft::SnapshotResponse;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 use crate::env::Env;
@@ -70,11 +71,11 @@ pub(super) struct SentChunk {
 
 impl Transfers {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<MemberId, Transfer>> {
-        self.unfinished.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unfinished.lock()
     }
 
     fn rejections(&self) -> MutexGuard<'_, BTreeMap<MemberId, u32>> {
-        self.rejections.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rejections.lock()
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 use kenger_types::Revision;
@@ -11,6 +11,7 @@ use kenger_types::certificate::{Certificate, Fingerprint};
 use kenger_types::gateway::Ingress;
 use kenger_types::log::THROTTLED;
 use kenger_types::resource::Resource;
+use parking_lot::{Mutex, MutexGuard};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio::sync::watch;
@@ -144,7 +145,7 @@ impl CertificateStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Publishes a new index. A certificate whose key is missing keeps its previous version; unlisted keys are forgotten.

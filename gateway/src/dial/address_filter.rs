@@ -1,12 +1,12 @@
 //! Decides whether the gateway may connect to an address.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use kenger_types::reason::{self, Reason};
 use kenger_types::{ForbiddenAddress, Network, check_node_address};
 use nix::ifaddrs::getifaddrs;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The addresses of this machine are read again after this time.
@@ -68,7 +68,7 @@ impl AddressFilter {
         if ip.is_loopback() {
             return true;
         }
-        let mut interfaces = self.interfaces.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut interfaces = self.interfaces.lock();
         let now = Instant::now();
         match &mut *interfaces {
             Some((read_at, addresses)) if now - *read_at < INTERFACES_TTL => addresses.contains(&ip),

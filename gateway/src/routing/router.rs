@@ -4,7 +4,7 @@ mod identity;
 mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_types::certificate::{AcmeChallenge, Certificate};
@@ -12,6 +12,7 @@ use kenger_types::feed::{ChangeEvent, SnapshotEvent};
 use kenger_types::resource::{Kind, Resource};
 use kenger_types::route::{GroupName, Route};
 use kenger_types::{ClusterId, FeedDigest, NamespaceName, Revision};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -474,7 +475,7 @@ impl Router {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // The state is usable after a panic: a table is replaced only when it is complete.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -1,8 +1,9 @@
 //! Collects the records of a run.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::harness::MemberId;
@@ -164,7 +165,7 @@ impl Recorder {
 
     fn noted(&self) -> MutexGuard<'_, Noted> {
         // After a panic with the lock held, only the record of that thread is missing.
-        self.noted.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.noted.lock()
     }
 }
 

@@ -1,7 +1,8 @@
 //! The progress of a run, shared between its thread and the thread that waits for it.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::actors::{Counts, Recorder};
 use crate::history::Run;
@@ -29,24 +30,19 @@ impl RunState {
     }
 
     pub(super) fn set_phase(&self, phase: &str) {
-        phase.clone_into(&mut lock(&self.phase));
+        phase.clone_into(&mut self.phase.lock());
     }
 
     pub(super) fn phase(&self) -> String {
-        lock(&self.phase).clone()
+        self.phase.lock().clone()
     }
 
     pub(super) fn set_run(&self, run: Run) {
-        *lock(&self.run) = Some(run);
+        *self.run.lock() = Some(run);
     }
 
     /// Returns `None` if the run ended before its preparations were complete.
     pub(super) fn take_run(&self) -> Option<Run> {
-        lock(&self.run).take()
+        self.run.lock().take()
     }
-}
-
-/// Locks a mutex, also after a panic of the run's thread.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

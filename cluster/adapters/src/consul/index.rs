@@ -1,12 +1,13 @@
 //! Finds nodes by the ids of their services and checks, and lists the tags of a namespace, without parsing all nodes each time.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kenger_api::adapter::{Principal, Registry, View};
 use kenger_cluster::state::NodeRecord;
 use kenger_types::api::NodeAddress;
 use kenger_types::{Host, NamespaceName, NodeId, Revision};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::node_data::{ConsulOrigin, NodeData};
 
@@ -60,7 +61,7 @@ impl Index {
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock()
     }
 
     /// Returns the entries of the member's current state.

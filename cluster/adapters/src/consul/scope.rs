@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Mutex, PoisonError};
 
 use kenger_api::adapter::View;
 use kenger_types::{NamespaceName, Revision};
+use parking_lot::Mutex;
 
 /// Beyond this, a random half is forgotten. Their next index is higher than necessary.
 const SCOPES_MAX: usize = 100_000;
@@ -49,7 +49,7 @@ impl Changes {
         let Some(revisions) = scope.revisions(view) else { return view.revision() };
         let current = (self.hasher.hash_one(revisions), view.revision());
 
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         if seen.len() >= SCOPES_MAX {
             seen.retain(|_, _| fastrand::bool());
         }

@@ -2,10 +2,11 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_cluster::connections::{Activity, ConnectionLimit};
+use parking_lot::Mutex;
 use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -128,7 +129,7 @@ async fn exchange(
     stream.read_exact(&mut request).await?;
     activity.touch();
 
-    let response = responder.lock().unwrap_or_else(PoisonError::into_inner).respond(&request, Transport::Tcp);
+    let response = responder.lock().respond(&request, Transport::Tcp);
     let response = response.ok_or(io::ErrorKind::InvalidData)?;
     let length = u16::try_from(response.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes()[..], &response].concat()).await

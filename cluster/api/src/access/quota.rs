@@ -1,7 +1,9 @@
 //! A bounded resource that is divided fairly: no token can take all of it.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::caller::Caller;
 use crate::token::TokenHash;
@@ -35,7 +37,7 @@ impl Quota {
     }
 
     fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock()
     }
 
     /// Returns the reserved amount of all callers.

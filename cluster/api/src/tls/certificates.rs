@@ -6,12 +6,13 @@
 //! | that of an unknown pin | from the oldest CA, so that the client can report a wrong pin |
 //! | any other, or none | the operator's; without one, from the oldest CA, which every copy of `ca.pem` has |
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kenger_cluster::Member;
 use kenger_cluster::tls::Authority;
 use kenger_types::trust::{Pin, SERVER_NAME_SUFFIX};
 use kenger_types::{Invalid, parse};
+use parking_lot::{Mutex, MutexGuard};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio::sync::watch;
@@ -63,7 +64,7 @@ impl Certificates {
     }
 
     pub(super) fn operator(&self) -> MutexGuard<'_, OperatorState> {
-        self.operator.lock().unwrap_or_else(PoisonError::into_inner)
+        self.operator.lock()
     }
 
     /// Takes the outcome of reading the operator's files. After an error, the last valid pair stays in effect.
@@ -89,7 +90,7 @@ impl Certificates {
 
     /// Issues the leaves on demand, so that a CA is served from the moment at which it is applied.
     fn issued(&self) -> MutexGuard<'_, Issued> {
-        let mut issued = self.issued.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut issued = self.issued.lock();
         if issued.authorities.has_changed().unwrap_or(false) {
             let authorities = issued.authorities.borrow_and_update().clone();
             issued.leaves = authorities.iter().filter_map(|authority| self.issue(authority)).collect();

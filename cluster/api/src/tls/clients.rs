@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kenger_types::api::tls::{CLIENT_MEMORY_SECONDS, CLIENTS_LISTED_MAX, RecentClient};
 use kenger_types::trust::Pin;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 const USER_AGENT_MAX_CHARS: usize = 64;
@@ -86,7 +87,7 @@ impl RecentClients {
     }
 
     fn lists(&self) -> MutexGuard<'_, Lists> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

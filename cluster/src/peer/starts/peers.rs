@@ -1,11 +1,11 @@
 //! Remembers the last start and position of each other member, in memory and in the store.
 
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use kenger_types::{Incarnation, MemberId};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
@@ -63,7 +63,7 @@ impl KnownPeers {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     pub(super) fn get(&self, peer: &PeerIdentity) -> Option<Remembered> {

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::log_engine::{LogEngine, MetaKey};
 
@@ -25,7 +27,7 @@ struct Disk {
 /// The disk of a [`MemoryEngine`]. It survives a crash of the engine.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MemoryDisk {
-    disk: Arc<(Mutex<Disk>, std::sync::Condvar)>,
+    disk: Arc<(Mutex<Disk>, Condvar)>,
 }
 
 impl MemoryDisk {
@@ -34,7 +36,7 @@ impl MemoryDisk {
     pub(crate) fn after_crash(&self) -> Self {
         let durable = self.lock().durable.clone();
         let disk = Disk { volatile: durable.clone(), durable, ..Disk::default() };
-        Self { disk: Arc::new((Mutex::new(disk), std::sync::Condvar::new())) }
+        Self { disk: Arc::new((Mutex::new(disk), Condvar::new())) }
     }
 
     /// Lets `syncs` more syncs succeed. All later ones fail.
@@ -68,7 +70,7 @@ impl MemoryDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, Disk> {
-        self.disk.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.disk.0.lock()
     }
 }
 
@@ -87,7 +89,7 @@ impl LogEngine for MemoryEngine {
     fn sync(&mut self) -> io::Result<()> {
         let mut disk = self.disk.lock();
         while disk.is_paused {
-            disk = self.disk.disk.1.wait(disk).unwrap_or_else(PoisonError::into_inner);
+            self.disk.disk.1.wait(&mut disk);
         }
         if disk.fail_after_syncs.is_some_and(|last| disk.syncs >= last) {
             return Err(io::Error::other("simulated sync failure"));

@@ -1,8 +1,9 @@
 //! The log in memory, shared by the [`LogStore`](super::LogStore), which changes it, and its readers.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use openraft::raft::AppendEntriesRequest;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::tail::Tail;
 use crate::raft_types::{LogId, TypeConfig, Vote};
@@ -26,7 +27,7 @@ impl SharedLog {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Log> {
         // Each change is complete before anything can panic, so the log is consistent.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

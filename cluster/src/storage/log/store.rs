@@ -1,13 +1,14 @@
 //! Writes the log for Raft.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_mutant::{self as mutant, Mutant};
 use openraft::raft::AppendEntriesRequest;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::position::Position;
@@ -68,11 +69,11 @@ impl LogStore {
     }
 
     pub(crate) fn vote_sync(&self) -> VoteSync {
-        *self.vote_sync.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.vote_sync.lock()
     }
 
     fn set_vote_sync(&self, state: VoteSync) {
-        *self.vote_sync.lock().unwrap_or_else(PoisonError::into_inner) = state;
+        *self.vote_sync.lock() = state;
     }
 
     /// Returns the duration of the last sync of any kind, or zero before the first.
@@ -89,7 +90,7 @@ impl LogStore {
     pub(crate) fn stalled_for(&self, now: Instant) -> Duration {
         let is_waiting = self.stats.is_busy() || self.writer.has_unsynced_entries();
         let current = is_waiting.then(|| self.stats.steps());
-        let mut awaited = self.awaited_sync.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut awaited = self.awaited_sync.lock();
         if awaited.map(|(sync, _)| sync) != current {
             *awaited = current.map(|sync| (sync, now));
         }

@@ -2,10 +2,11 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kenger_state::{Schema, State};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::file::{self, SnapshotFile, SnapshotMeta};
 use super::pointer::SnapshotPointer;
@@ -185,7 +186,7 @@ impl Snapshots {
     }
 
     fn lock_current(&self) -> MutexGuard<'_, Option<CurrentSnapshot>> {
-        self.inner.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.current.lock()
     }
 
     fn report_error<T>(&self, outcome: io::Result<T>) -> io::Result<T> {

@@ -29,9 +29,9 @@ impl Rig {
         let [asked, told] = [Arc::clone(&server), Arc::clone(&server)];
         let query = move |host: &Host| {
             asked.queries.fetch_add(1, Ordering::SeqCst);
-            asked.records.lock().unwrap().get(host.as_str()).cloned()
+            asked.records.lock().get(host.as_str()).cloned()
         };
-        let listener = move |_: &Host, ips: &[IpAddr]| told.announced.lock().unwrap().push(ips.to_vec());
+        let listener = move |_: &Host, ips: &[IpAddr]| told.announced.lock().push(ips.to_vec());
         let rig = Self { server, resolver: Resolver::new(Box::new(query), Box::new(listener)) };
 
         rig.set(records).await;
@@ -43,7 +43,7 @@ impl Rig {
 
     async fn set(&self, records: &[(&str, u8)]) {
         let records = records.iter().map(|(name, last)| ((*name).to_owned(), vec![ip(*last)]));
-        *self.server.records.lock().unwrap() = records.collect();
+        *self.server.records.lock() = records.collect();
         tokio::time::sleep(CURRENT_FOR).await;
     }
 
@@ -60,7 +60,7 @@ async fn the_first_connection_after_a_swap_knows_of_it() {
     let rig = Rig::new(&[("blog", 1), ("admin", 2)]).await;
     rig.set(&[("blog", 2), ("admin", 1)]).await;
     assert!(!rig.has("blog", 1).await && rig.has("blog", 2).await && rig.has("admin", 1).await);
-    assert_eq!(*rig.server.announced.lock().unwrap(), [1, 2, 2, 1].map(|last| vec![ip(last)]));
+    assert_eq!(*rig.server.announced.lock(), [1, 2, 2, 1].map(|last| vec![ip(last)]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -139,7 +139,7 @@ async fn losing(lost: usize) -> (Arc<Resolver>, Host, std::sync::mpsc::Sender<()
     let queries = AtomicUsize::new(0);
     let query = move |_: &Host| match queries.fetch_add(1, Ordering::SeqCst) {
         0 => Some(vec![ip(1)]),
-        number if number <= lost => hang.lock().unwrap().recv().ok().map(|()| Vec::new()),
+        number if number <= lost => hang.lock().recv().ok().map(|()| Vec::new()),
         _ => Some(vec![ip(2)]),
     };
 

@@ -7,10 +7,10 @@
 //! Long polls would keep their turns. So a [`Schedule`] adds turns whenever the responses fall behind it.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Further requests fail immediately.
@@ -108,7 +108,7 @@ impl HoldQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

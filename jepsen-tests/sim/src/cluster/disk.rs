@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_cluster::env::{Disk, DiskFile, DiskLock, Space};
+use parking_lot::{Mutex, MutexGuard};
 
 /// One in this many power cuts loses all unsynced writes. The others keep a part.
 const LOSE_ALL_ONCE_IN: u32 = 2;
@@ -205,7 +206,7 @@ impl ModelDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, Content> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,16 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_cluster::env::BoxStream;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 use turmoil::net::TcpStream;
-
-use super::lock;
 
 const PACKET_MAX_BYTES: usize = 1_400;
 const RETRANSMISSION_INTERVAL: Duration = Duration::from_millis(200);
@@ -47,11 +46,11 @@ struct Host {
 impl Links {
     #[cfg(test)]
     pub(crate) fn set(&self, member: u64, uplink: Uplink) {
-        lock(&self.0).entry(super::host(member)).or_default().uplink = uplink;
+        self.0.lock().entry(super::host(member)).or_default().uplink = uplink;
     }
 
     fn uplink(&self, host: &str) -> Uplink {
-        lock(&self.0).get(host).map(|host| host.uplink).unwrap_or_default()
+        self.0.lock().get(host).map(|host| host.uplink).unwrap_or_default()
     }
 
     /// Returns with the first retransmission that passes. TCP doubles the `pause` after each.
@@ -69,7 +68,7 @@ impl Links {
         }
         self.outlast_outage([&from, &to], SYN_RETRANSMISSION_INTERVAL).await;
         let stream = TcpStream::connect(address).await?;
-        if [&from, &to].iter().all(|host| !lock(&self.0).contains_key(*host)) {
+        if [&from, &to].iter().all(|host| !self.0.lock().contains_key(*host)) {
             return Ok(Box::new(stream));
         }
 
@@ -115,7 +114,7 @@ impl Links {
     }
 
     fn retransmission_delay(&self, sender: &str) -> Duration {
-        let mut hosts = lock(&self.0);
+        let mut hosts = self.0.lock();
         let Some(host) = hosts.get_mut(sender) else { return Duration::ZERO };
         host.segments_sent += 1;
         let loss = host.uplink.loss.filter(|(one_in, _)| host.segments_sent.is_multiple_of(*one_in));
@@ -125,7 +124,7 @@ impl Links {
     /// Returns how long a segment waits in the queues of its sender and its receiver.
     fn enqueue(&self, ends: &[String; 2], bytes: usize) -> Duration {
         let now = turmoil::sim_elapsed().unwrap_or_default();
-        let mut hosts = lock(&self.0);
+        let mut hosts = self.0.lock();
         let delays = ends.iter().enumerate().filter_map(|(direction, end)| {
             let Host { uplink, busy_until, .. } = hosts.get_mut(end)?;
             let transmission = Duration::from_secs(bytes as u64) / uplink.bytes_per_second?;

@@ -1,8 +1,8 @@
 //! One member's machine: a disk, a wall clock, and the member's process.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use kenger_api::{Api, ApiConfig};
@@ -11,6 +11,7 @@ use kenger_cluster::env::{Entropy, WallClock, Workers};
 use kenger_cluster::{Env, Member, MemberChange, MemberConfig, MembershipError, StoreKind};
 use kenger_types::MemberId;
 use kenger_types::cluster::MemberProgress;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -112,7 +113,7 @@ impl Machine {
     }
 
     fn request(&self, request: Request) -> bool {
-        lock(&self.0.requests).as_ref().is_some_and(|requests| requests.send(request).is_ok())
+        self.0.requests.lock().as_ref().is_some_and(|requests| requests.send(request).is_ok())
     }
 
     pub(crate) fn static_member(&self) -> StaticMember {
@@ -129,18 +130,18 @@ impl Machine {
 
     /// Returns the error with which the process exited by itself; returned once.
     pub(crate) fn take_exit(&self) -> Option<String> {
-        lock(&self.0.ended).take()
+        self.0.ended.lock().take()
     }
 
     /// Drops everything that belongs to the process. Must be called when the host was crashed.
     pub(crate) fn drop_process_state(&self) {
-        *lock(&self.0.requests) = None;
+        *self.0.requests.lock() = None;
     }
 
     /// Runs the member's process until it ends.
     pub(crate) async fn run(self) -> turmoil::Result {
         if let Err(how) = self.serve().await {
-            *lock(&self.0.ended) = Some(how);
+            *self.0.ended.lock() = Some(how);
         }
         self.drop_process_state();
         Ok(())
@@ -160,7 +161,7 @@ impl Machine {
     async fn serve(&self) -> Result<(), String> {
         let env = self.environment();
         let (sender, mut requests) = mpsc::unbounded_channel();
-        *lock(&self.0.requests) = Some(sender);
+        *self.0.requests.lock() = Some(sender);
         let peers = SimListener::open(PEER_PORT).await.map_err(|error| error.to_string())?;
         let clients = SimListener::open(API_PORT).await.map_err(|error| error.to_string())?;
         let member = Member::start(self.config(), env, Box::new(peers)).await;
@@ -224,10 +225,6 @@ enum Request {
     Change(MemberChange, oneshot::Sender<Result<MemberProgress, MembershipError>>),
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 struct SimWallClock(Machine);
 
 impl WallClock for SimWallClock {
@@ -242,6 +239,6 @@ struct SeededEntropy(Mutex<fastrand::Rng>);
 
 impl Entropy for SeededEntropy {
     fn next_u64(&self) -> u64 {
-        lock(&self.0).u64(..)
+        self.0.lock().u64(..)
     }
 }

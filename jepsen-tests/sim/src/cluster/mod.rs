@@ -9,10 +9,11 @@ mod tests;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use turmoil::Sim;
 
 pub(crate) use machine::{DATA_DIR, Machine, Settings};
@@ -48,17 +49,17 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Returns the ids of the current members.
     pub(crate) fn members(&self) -> Vec<u64> {
-        lock(&self.members).iter().copied().collect()
+        self.members.lock().iter().copied().collect()
     }
 
     /// Records that the cluster has accepted this member.
     pub(crate) fn record_added(&self, id: u64) {
-        lock(&self.members).insert(id);
+        self.members.lock().insert(id);
     }
 
     /// Records that the cluster has removed this member.
     pub(crate) fn record_removed(&self, id: u64) {
-        lock(&self.members).remove(&id);
+        self.members.lock().remove(&id);
     }
 
     pub(crate) fn machine(&self, id: u64) -> &Machine {
@@ -70,7 +71,7 @@ impl Cluster {
 
     /// Changes hosts or links at the end of the current step.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Sim<'_>) + Send + 'static) {
-        lock(&self.changes).push_back(Box::new(change));
+        self.changes.lock().push_back(Box::new(change));
     }
 
     /// Ends the member's process. Its files stay as they are.
@@ -96,10 +97,6 @@ impl Cluster {
     pub(crate) fn start(&self, id: u64) {
         self.change(move |sim| sim.bounce(host(id)));
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Simulates a cluster until `scenario` has ended. Fails if that takes longer than `limit` in simulated time.
@@ -142,7 +139,7 @@ where
             Ok(false) => {}
             Err(error) => break Err(error.to_string()),
         }
-        let changes = std::mem::take(&mut *lock(&cluster.changes));
+        let changes = std::mem::take(&mut *cluster.changes.lock());
         changes.into_iter().for_each(|change| change(&mut sim));
     };
     drop(sim);

@@ -1,6 +1,6 @@
 //! Services and subscribers that use the real Rust SDK over the simulated network.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use kenger_sdk::{
 };
 use kenger_types::api::NodeRegister;
 use kenger_types::{Node, NodeStatus};
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -151,7 +152,7 @@ impl SdkUsers {
             };
             let in_time = timeout(FOLLOW_LIMIT, up_to_date).await.is_ok();
             task.abort();
-            let subscriber = subscriber.lock().unwrap_or_else(PoisonError::into_inner);
+            let subscriber = subscriber.lock();
             let problem = subscriber.problem.clone().or_else(|| {
                 // A subscriber may already have a change that came after the final state.
                 let is_ahead = subscriber.replica.revision > last.revision;
@@ -194,7 +195,7 @@ fn node(port: u16) -> NodeRegister {
 }
 
 fn has_revision(subscriber: &Mutex<Subscriber>, revision: u64) -> bool {
-    let subscriber = subscriber.lock().unwrap_or_else(PoisonError::into_inner);
+    let subscriber = subscriber.lock();
     subscriber.problem.is_some() || subscriber.replica.revision >= revision
 }
 
@@ -205,7 +206,7 @@ async fn follow(client: Client, seed: u64, subscriber: Arc<Mutex<Subscriber>>) {
     let mut watch = client.watch(options).expect("no filter is too long");
     loop {
         let event = watch.next().await;
-        let mut subscriber = subscriber.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut subscriber = subscriber.lock();
         match event {
             WatchEvent::Snapshot(snapshot) => {
                 if snapshot.revision.0 < subscriber.replica.revision {

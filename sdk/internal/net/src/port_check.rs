@@ -9,9 +9,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
@@ -44,7 +44,7 @@ enum Server {
 }
 
 fn servers() -> MutexGuard<'static, BTreeMap<SocketAddr, Server>> {
-    SERVERS.lock().unwrap_or_else(PoisonError::into_inner)
+    SERVERS.lock()
 }
 
 /// Returns as soon as the port has accepted a connection. The caller sets the timeout.

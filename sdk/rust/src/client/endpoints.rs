@@ -1,6 +1,6 @@
 //! The endpoints of a client, and the order in which calls try them.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::Endpoint;
 
@@ -86,7 +86,7 @@ impl Endpoints {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

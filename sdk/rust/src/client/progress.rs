@@ -1,8 +1,9 @@
 //! Tells a slow response from one that has stopped.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 /// When an attempt last received something. Clones share their state.
@@ -18,11 +19,11 @@ impl Progress {
     }
 
     pub(super) fn record(&self) {
-        *self.received_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.received_at.lock() = Some(Instant::now());
     }
 
     pub(super) fn received_at(&self) -> Option<Instant> {
-        *self.received_at.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.received_at.lock()
     }
 
     /// Returns once nothing has arrived for this time.

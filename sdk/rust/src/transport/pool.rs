@@ -1,6 +1,6 @@
 //! The connections of a client, and the credentials that they were opened with.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpInfo;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use kenger_types::Invalid;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::connector::{Connection, Connector};
@@ -137,6 +138,6 @@ impl ReloadingPool {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

@@ -6,12 +6,13 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::{io, vec};
 
 use futures_util::future::BoxFuture;
 use hyper_util::client::legacy::connect::dns::Name;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::lookup_host;
 use tower::Service;
 
@@ -44,7 +45,7 @@ impl Resolver {
     }
 
     fn first_addresses(&self) -> MutexGuard<'_, HashMap<String, IpAddr>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

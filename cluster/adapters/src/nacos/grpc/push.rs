@@ -1,12 +1,13 @@
 //! Follows the member's feed, and pushes each change to its subscribers.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_api::adapter::{Registry, View};
 use kenger_cluster::{FeedFilter, FeedItem};
 use kenger_types::{ConfigKey, NamespaceName};
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -88,7 +89,7 @@ pub(super) struct Hold<'a>(&'a Outbox);
 
 impl Drop for Hold<'_> {
     fn drop(&mut self) {
-        let mut calls = lock(&self.0.calls);
+        let mut calls = self.0.calls.lock();
         calls.in_flight -= 1;
         calls.last_ended_at = Some(Instant::now());
     }
@@ -96,30 +97,30 @@ impl Drop for Hold<'_> {
 
 impl Outbox {
     pub(super) fn hold(&self) -> Hold<'_> {
-        lock(&self.calls).in_flight += 1;
+        self.calls.lock().in_flight += 1;
         Hold(self)
     }
 
     pub(super) fn put(&self, subscription: Option<Arc<Subscription>>, message: Encoded) {
-        lock(&self.waiting).insert(subscription, message);
+        self.waiting.lock().insert(subscription, message);
         self.filled.notify_one();
     }
 
     /// Takes all messages, so that a busy service cannot delay the others.
     pub(super) async fn take(&self) -> Vec<Encoded> {
-        while lock(&self.waiting).is_empty() {
+        while self.waiting.lock().is_empty() {
             self.filled.notified().await;
         }
         let deadline = Instant::now() + HOLD_MAX;
         while let Some(until) = self.held_until().filter(|_| Instant::now() < deadline) {
             sleep_until(until).await;
         }
-        std::mem::take(&mut *lock(&self.waiting)).into_values().collect()
+        std::mem::take(&mut *self.waiting.lock()).into_values().collect()
     }
 
     fn held_until(&self) -> Option<Instant> {
         let now = Instant::now();
-        let calls = lock(&self.calls);
+        let calls = self.calls.lock();
         let ended_at = if calls.in_flight > 0 { now } else { calls.last_ended_at? };
         Some(ended_at + QUIET).filter(|until| *until > now)
     }
@@ -153,13 +154,13 @@ impl Subscribers {
     /// Pushes a service's list to one of its subscribers.
     pub(super) fn request(&self, subscription: &Subscription, connection: u128) {
         if matches!(subscription, Subscription::Service { .. }) {
-            lock(&self.requested).entry(subscription.topic()).or_default().insert(connection);
+            self.requested.lock().entry(subscription.topic()).or_default().insert(connection);
             self.has_changes.notify_one();
         }
     }
 
     pub(super) fn add(&self, subscription: &Arc<Subscription>, connection: u128, outbox: &Arc<Outbox>) {
-        let mut by_topic = lock(&self.by_topic);
+        let mut by_topic = self.by_topic.lock();
         let outboxes =
             by_topic.entry(subscription.topic()).or_default().entry(Arc::clone(subscription)).or_default();
         outboxes.insert(connection, Arc::clone(outbox));
@@ -167,7 +168,7 @@ impl Subscribers {
 
     pub(super) fn remove(&self, subscription: &Subscription, connection: u128) {
         let topic = subscription.topic();
-        let mut by_topic = lock(&self.by_topic);
+        let mut by_topic = self.by_topic.lock();
         let Some(subscriptions) = by_topic.get_mut(&topic) else { return };
         if let Some(outboxes) = subscriptions.get_mut(subscription) {
             outboxes.remove(&connection);
@@ -190,8 +191,8 @@ impl Subscribers {
                 sleep_until(next_round).await;
                 next_round = Instant::now() + GATHER;
 
-                let mut changed = std::mem::take(&mut *lock(&self.changed));
-                let requested = std::mem::take(&mut *lock(&self.requested));
+                let mut changed = std::mem::take(&mut *self.changed.lock());
+                let requested = std::mem::take(&mut *self.requested.lock());
                 let now_ms = self.clock.now_ms().await;
                 let Some(view) = registry.view() else { continue };
 
@@ -221,7 +222,7 @@ impl Subscribers {
         now_ms: u64,
         dependencies: &mut Dependencies,
     ) {
-        let subscriptions = lock(&self.by_topic).get(topic).cloned().unwrap_or_default();
+        let subscriptions = self.by_topic.lock().get(topic).cloned().unwrap_or_default();
         dependencies.remove(topic);
         for (subscription, mut outboxes) in subscriptions {
             if let Subscription::Service { service, .. } = &*subscription {
@@ -242,7 +243,7 @@ impl Subscribers {
         loop {
             if let Some(revision) = registry.view().map(|view| view.revision()) {
                 let mut feed = registry.subscribe(revision, filter.clone());
-                let all: Vec<_> = lock(&self.by_topic).keys().cloned().collect();
+                let all: Vec<_> = self.by_topic.lock().keys().cloned().collect();
                 self.mark(all);
 
                 loop {
@@ -266,13 +267,9 @@ impl Subscribers {
     }
 
     fn mark(&self, topics: impl IntoIterator<Item = Topic>) {
-        lock(&self.changed).extend(topics);
+        self.changed.lock().extend(topics);
         self.has_changes.notify_one();
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

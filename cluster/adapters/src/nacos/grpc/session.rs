@@ -1,8 +1,8 @@
 //! The state of one connection: its token, its subscriptions, and the instances whose leases it renews.
 
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
@@ -10,12 +10,13 @@ use kenger_api::adapter::{Connection, Principal, Registry, Result, StreamPermit}
 use kenger_cluster::state::NodeRecord;
 use kenger_types::api::NodeAddress;
 use kenger_types::{ApiError, ErrorCode, Weight};
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Status, Streaming};
 
-use super::push::{Outbox, Subscribers, Subscription, lock};
+use super::push::{Outbox, Subscribers, Subscription};
 use super::wire::{Encoded, Payload};
 use crate::checks::probe::is_listening;
 use crate::nacos::service::{self, Selection};
@@ -164,7 +165,7 @@ impl Session {
                 sleep(TICK).await;
                 if std::mem::take(&mut is_first_tick) {
                     // The client has ignored the first lists if the clock of its last server was ahead.
-                    lock(&self.subscriptions).iter().for_each(|it| self.subscribers.request(it, self.number));
+                    self.subscriptions.lock().iter().for_each(|it| self.subscribers.request(it, self.number));
                 }
                 let silent_ticks = self.silent_ticks.fetch_add(1, Ordering::Relaxed);
                 if silent_ticks >= SILENT_TICKS_GONE {
@@ -306,7 +307,7 @@ impl Session {
 
     /// A push follows, because a Java client that has reconnected discards the response.
     pub(super) fn subscribe(&self, subscription: Subscription) -> Result<()> {
-        let mut subscriptions = lock(&self.subscriptions);
+        let mut subscriptions = self.subscriptions.lock();
         if subscriptions.contains(&subscription) {
             self.subscribers.request(&subscription, self.number);
             return Ok(());
@@ -328,7 +329,7 @@ impl Session {
     }
 
     pub(super) fn unsubscribe(&self, subscription: &Subscription) {
-        let mut subscriptions = lock(&self.subscriptions);
+        let mut subscriptions = self.subscriptions.lock();
         subscriptions.remove(subscription);
         self.subscribers.remove(subscription, self.number);
     }
@@ -336,7 +337,8 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        lock(&self.subscriptions)
+        self.subscriptions
+            .lock()
             .iter()
             .for_each(|subscription| self.subscribers.remove(subscription, self.number));
     }

@@ -12,9 +12,9 @@ mod visit;
 mod words;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kenger_judge::{Attempt, History};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -83,7 +83,7 @@ impl StableHistory {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Sample> {
-        self.sample.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sample.lock()
     }
 }
 

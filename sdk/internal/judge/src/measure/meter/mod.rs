@@ -9,12 +9,13 @@ mod paths;
 mod pattern;
 
 use std::cmp::Reverse;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kenger_types::outcome::{Counter, LATENCY_BOUNDS, Outcome, latency_bound_us};
 use kenger_types::step_report::{CohortCounts, PageReport, PageState, PathCounts, StepReport};
 use kenger_types::{Reason, Revision};
+use parking_lot::Mutex;
 
 use self::cell::Cell;
 pub use self::history::History;
@@ -187,7 +188,7 @@ impl Meter {
     pub fn set_pages(&self, mut pages: Vec<PageReport>) {
         pages.sort_by_key(|page| Reverse(page.state));
         pages.iter_mut().skip(EXAMPLES_MAX).for_each(|page| page.difference = None);
-        *self.tables.pages.lock().unwrap_or_else(PoisonError::into_inner) = pages;
+        *self.tables.pages.lock() = pages;
     }
 
     /// Returns all counts. The caller adds the health of the versions.
@@ -196,7 +197,7 @@ impl Meter {
         report.cohorts = (0..COHORTS).filter_map(|cohort| self.report_cohort(cohort)).collect();
         report.paths = self.tables.report_paths();
         report.checks = self.tables.checks.report();
-        report.pages.clone_from(&self.tables.pages.lock().unwrap_or_else(PoisonError::into_inner));
+        report.pages.clone_from(&self.tables.pages.lock());
         report.unvisited = report.pages.iter().filter(|page| page.state >= PageState::Pending).count() as u32;
         report
     }

@@ -1,11 +1,12 @@
 //! A bounded table of counters by path pattern. Lookups take no lock, and no request waits for one.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
 
 use kenger_types::Reason;
 use kenger_types::outcome::Outcome;
 use kenger_types::step_report::{OutcomeDetail, PathCounts, StepReport};
+use parking_lot::Mutex;
 
 use super::cell::Cell;
 use super::pattern::Pattern;
@@ -53,7 +54,7 @@ impl PathEntry {
         cohort: u8,
         fault: Option<&Reason>,
     ) {
-        let Ok(mut details) = self.details.try_lock() else { return };
+        let Some(mut details) = self.details.try_lock() else { return };
         let index = details.iter().position(|detail| detail.outcome == outcome).unwrap_or_else(|| {
             details.push(OutcomeDetail::new(outcome));
             details.len() - 1
@@ -81,7 +82,7 @@ impl PathEntry {
         [path.canary_statuses, path.stable_statuses] = self.statuses.each_ref().map(|slots| {
             slots.iter().map(|slot| slot.load(Ordering::Relaxed)).take_while(|status| *status > 0).collect()
         });
-        path.details.clone_from(&self.details.lock().unwrap_or_else(PoisonError::into_inner));
+        path.details.clone_from(&self.details.lock());
         path
     }
 }
@@ -110,7 +111,7 @@ impl PathTable {
 
     /// Adds a pattern if there is room, and returns its slot.
     pub(super) fn admit(&self, pattern: &Pattern) -> Option<usize> {
-        let mut parents = self.parents.try_lock().ok()?;
+        let mut parents = self.parents.try_lock()?;
         if let Some(slot) = self.find(pattern) {
             return Some(slot);
         }
@@ -127,7 +128,7 @@ impl PathTable {
 
     /// Returns the slot of a name that an operator has chosen, and adds it if there is room.
     pub(super) fn admit_verbatim(&self, name: &[u8]) -> Option<usize> {
-        let mut parents = self.parents.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut parents = self.parents.lock();
         match self.probe(name) {
             Ok(slot) => Some(slot),
             Err(_) if parents.len() >= StepReport::PATHS_MAX => None,
