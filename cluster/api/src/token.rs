@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 pub use kenger_types::token::Role;
 use kenger_types::trust::token_secret;
 use kenger_types::{NamespaceName, parse};
@@ -51,16 +52,9 @@ impl FromStr for TokenHash {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || "a SHA-256 has 64 hexadecimal digits".to_owned();
-        let text = parse::trim(text);
-        if text.len() != 64 || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-            return Err(wrong());
-        }
-        let mut hash = [0; 32];
-        for (i, byte) in hash.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&text[2 * i..2 * i + 2], 16).map_err(|_| wrong())?;
-        }
-        Ok(Self(hash))
+        let bytes = HEXLOWER_PERMISSIVE.decode(parse::trim(text).as_bytes()).ok();
+        let hash = bytes.and_then(|bytes| bytes.try_into().ok());
+        hash.map(Self).ok_or_else(|| "a SHA-256 has 64 hexadecimal digits".to_owned())
     }
 }
 

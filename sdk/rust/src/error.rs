@@ -123,9 +123,5 @@ fn list(failures: &[EndpointError]) -> String {
 
 /// Returns the innermost source of an error. The outer errors of the HTTP library only repeat the URL.
 pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut innermost = error;
-    while let Some(source) = innermost.source() {
-        innermost = source;
-    }
-    innermost.to_string()
+    std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error).to_string()
 }

@@ -1,5 +1,7 @@
 //! Formats values for people: ages, sizes, and words of a command line.
 
+use unit_prefix::NumberPrefix;
+
 use crate::Timestamp;
 
 /// Formats an age as `12s`, `5m`, `3h` or `2d`. Uses the largest unit that gives a number of at least 2, so
@@ -23,17 +25,10 @@ pub fn since(time: Timestamp, now: Timestamp) -> String {
 
 /// Formats a size as `512 B` or `3.4 MiB`.
 pub fn bytes(count: u64) -> String {
-    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
-    if count < 1024 {
-        return format!("{count} B");
+    match NumberPrefix::binary(count as f64) {
+        NumberPrefix::Standalone(_) => format!("{count} B"),
+        NumberPrefix::Prefixed(prefix, size) => format!("{size:.1} {prefix}B"),
     }
-    let mut size = count as f64 / 1024.0;
-    let mut unit = 0;
-    while size >= 1024.0 && unit + 1 < UNITS.len() {
-        size /= 1024.0;
-        unit += 1;
-    }
-    format!("{size:.1} {}", UNITS[unit])
 }
 
 /// Quotes a word for a POSIX shell, if it needs quotes.
@@ -79,7 +74,7 @@ mod tests {
     #[test]
     fn sizes_have_one_decimal() {
         for (count, text) in
-            [(0, "0 B"), (1023, "1023 B"), (1024, "1.0 KiB"), (3_565_158, "3.4 MiB"), (1 << 50, "1024.0 TiB")]
+            [(0, "0 B"), (1023, "1023 B"), (1024, "1.0 KiB"), (3_565_158, "3.4 MiB"), (1 << 50, "1.0 PiB")]
         {
             assert_eq!(bytes(count), text);
         }

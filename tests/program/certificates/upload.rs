@@ -50,16 +50,17 @@ async fn every_format_works_or_names_a_conversion_that_works() {
         assert_eq!(cluster.json(&add(&cluster, "./saved")).await, expected);
     }
 
-    for (export, password, other) in [
-        ("x509 -in a.crt -outform DER", "", "./a.key"),
-        ("pkey -in a.key -outform DER", "", "./a.crt"),
-        ("crl2pkcs7 -nocrl -certfile a.crt -outform DER", "", "./a.key"),
-        ("pkcs12 -export -in a.crt -inkey a.key -passout pass:word", "-passin pass:word", ""),
+    for (format, export, password, other) in [
+        ("a DER certificate", "x509 -in a.crt -outform DER", "", "./a.key"),
+        ("a DER key", "pkey -in a.key -outform DER", "", "./a.crt"),
+        ("P7B", "crl2pkcs7 -nocrl -certfile a.crt -outform DER", "", "./a.key"),
+        ("PFX", "pkcs12 -export -in a.crt -inkey a.key -passout pass:word", "-passin pass:word", ""),
     ] {
         shell(&cluster, &format!("openssl {export} -out binary"));
         let error =
             fails(&cluster, &add(&cluster, &format!("./binary {other}")), EXIT_USAGE, "not PEM").await;
-        shell(&cluster, &format!("{} {password}", error.split('`').nth(1).unwrap()));
+        let advice = error.lines().find(|line| line.contains(format)).unwrap();
+        shell(&cluster, &format!("{} {password}", advice.split('`').nth(1).unwrap()));
         assert_eq!(cluster.json(&add(&cluster, &format!("./NEW.pem {other}"))).await, expected, "{export}");
     }
 

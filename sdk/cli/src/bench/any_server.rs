@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use kenger_sdk::Endpoint;
 
 use super::generator::{
@@ -47,12 +48,8 @@ pub(super) async fn grpc(
 
 /// Returns the bytes between the placeholders of a message in hexadecimal.
 fn parse_message(text: &str) -> Result<Vec<Vec<u8>>, CommandError> {
-    let byte = |digits: &[u8]| match *digits {
-        [high, low] => Some((char::from(high).to_digit(16)? << 4 | char::from(low).to_digit(16)?) as u8),
-        _ => None,
-    };
     let digits: String = text.split_whitespace().collect();
-    let parts = digits.split(PLACEHOLDER).map(|part| part.as_bytes().chunks(2).map(byte).collect());
+    let parts = digits.split(PLACEHOLDER).map(|part| HEXLOWER_PERMISSIVE.decode(part.as_bytes()).ok());
     parts.collect::<Option<_>>().ok_or_else(|| {
         CommandError::Usage(format!("--message {text:?} must have two hexadecimal digits per byte"))
     })

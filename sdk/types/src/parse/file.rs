@@ -12,6 +12,14 @@ use crate::text::shell_word;
 /// Maximum size of a file with settings, a token, a secret or a configuration value.
 pub const FILE_MAX_BYTES: u64 = 1 << 20;
 
+/// The binary formats of certificates and keys, each with the OpenSSL command that reads it.
+const CONVERSIONS: [(&str, &str); 4] = [
+    ("a DER certificate", "x509 -inform DER"),
+    ("a DER key", "pkey -inform DER"),
+    ("PKCS #7 (P7B)", "pkcs7 -inform DER -print_certs"),
+    ("PKCS #12 (PFX; OpenSSL 3 needs -legacy for an old one)", "pkcs12 -nodes"),
+];
+
 /// Reads a file and [`decode`]s it.
 ///
 /// # Errors
@@ -37,35 +45,14 @@ pub fn read_pem(path: impl AsRef<Path>) -> Result<String, Invalid> {
     if text.contains("-----BEGIN ") && !text.trim_end_matches('\0').contains('\0') {
         return Ok(pem(&text));
     }
-    Err(invalid(&match binary_format(&bytes) {
-        Some((format, command)) => {
-            format!(
-                "{format}, not PEM; convert it with `openssl {command} -in {} -out NEW.pem`",
-                shell_word(&name)
-            )
-        }
-        None if bytes.starts_with(b"PK") => "a ZIP archive; unpack it".to_owned(),
-        None => "not a PEM file; expected UTF-8 text with a line that starts with -----BEGIN".to_owned(),
-    }))
-}
 
-/// Recognizes an ASN.1 file by the first field of its outer SEQUENCE. Returns its name and the OpenSSL command that reads it.
-fn binary_format(bytes: &[u8]) -> Option<(&'static str, &'static str)> {
-    const INTEGER: u8 = 0x02;
-    const OBJECT_IDENTIFIER: u8 = 0x06;
-    const SEQUENCE: u8 = 0x30;
-
-    let [SEQUENCE, length, rest @ ..] = bytes else { return None };
-    let length_bytes = usize::from(length.saturating_sub(0x80));
-    match rest.get(length_bytes..)? {
-        [INTEGER, 1, 3, ..] => {
-            Some(("PKCS #12 (PFX; OpenSSL 3 needs -legacy for an old one)", "pkcs12 -nodes"))
-        }
-        [INTEGER, 1, ..] | [SEQUENCE, _, OBJECT_IDENTIFIER, ..] => Some(("a DER key", "pkey -inform DER")),
-        [OBJECT_IDENTIFIER, ..] => Some(("PKCS #7", "pkcs7 -inform DER -print_certs")),
-        [SEQUENCE, ..] => Some(("a DER certificate", "x509 -inform DER")),
-        _ => None,
-    }
+    let commands = CONVERSIONS.map(|(format, command)| {
+        format!("\n  {format}: `openssl {command} -in {} -out NEW.pem`", shell_word(&name))
+    });
+    Err(invalid(&format!(
+        "not PEM, which is text with a line that starts with -----BEGIN. Unpack an archive, or convert the file:{}",
+        commands.concat()
+    )))
 }
 
 /// Reads a file or a pipe to its end.

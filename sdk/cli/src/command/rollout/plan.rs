@@ -1,5 +1,7 @@
 //! The plan that `rollout start` prints.
 
+use std::time::Duration;
+
 use kenger_types::rollout::{RolloutSettings, Steps};
 use kenger_types::rollout_plan::{Checks, QUERY_DELAY_SECONDS, estimate};
 
@@ -67,11 +69,7 @@ pub(super) fn rate_text(rate: f64) -> String {
 
 /// Formats seconds without rounding, so that the steps add up to the total: `1h 2m 5s`.
 fn duration(seconds: impl Into<u64>) -> String {
-    let seconds = seconds.into();
-    let parts = [(seconds / 3_600, 'h'), (seconds / 60 % 60, 'm'), (seconds % 60, 's')];
-    let parts: Vec<_> =
-        parts.iter().filter(|(count, _)| *count > 0).map(|(count, unit)| format!("{count}{unit}")).collect();
-    if parts.is_empty() { "0s".to_owned() } else { parts.join(" ") }
+    humantime::format_duration(Duration::from_secs(seconds.into())).to_string()
 }
 
 #[cfg(test)]
