@@ -66,8 +66,8 @@ pub(super) fn members_file(r: &mut Reader) -> Option<PathBuf> {
     path.filter(|path| !is_off(path)).map(PathBuf::from)
 }
 
-/// Gives a gateway without a token the one in the variables of all clients. Release 0.3 ignored them, so they never
-/// override a setting, and an invalid value is only a warning.
+/// Gives a gateway without a token the one in the variables of all clients. They may be meant for another client, so they
+/// never override a setting, and an invalid value is only a warning.
 pub(super) fn fall_back_to_shared_token(r: &mut Reader, credentials: &mut Credentials) {
     if credentials.has_token() {
         return;

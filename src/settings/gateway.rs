@@ -160,7 +160,7 @@ fn endpoint(text: &str) -> Result<String, String> {
     parse::<Endpoint>(text).map(|_| text.to_owned())
 }
 
-/// Release 0.3 ignored the variable, so it must not move a configuration of that release, which has `listen`, to another cluster.
+/// The variable may be meant for another client, so it must not move a gateway with `listen` to another cluster.
 fn fall_back_to_shared_endpoints(r: &mut Reader, config: &mut Config) {
     let Some(ref value @ Value { content: Content::Text(ref text), .. }) =
         r.take_variable("KENGER_ENDPOINTS")

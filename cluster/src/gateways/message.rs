@@ -26,17 +26,17 @@ pub struct Reader {
     pub process: Option<ProcessId>,
     /// Empty: all.
     pub namespaces: BTreeSet<NamespaceName>,
-    /// The namespaces of its token. Empty: all, or a member of release 0.4 has noted it.
+    /// The namespaces of its token. Empty: all.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub scope: BTreeSet<NamespaceName>,
     /// The last revision that was sent to it; 0 unless it accepts the data of this cluster.
     pub revision: Revision,
     /// It polls, so that a single request does not make it a gateway.
     pub polls: bool,
-    /// It follows this other cluster. A leader of release 0.3 ignores the field, and waits because `revision` is 0.
+    /// It follows this other cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreign_cluster: Option<ClusterId>,
-    /// It has asked for data, and was rejected for this reason. A leader of release 0.4 waits because `revision` is 0.
+    /// It has asked for data, and was rejected for this reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejection: Option<Reason>,
     /// The rejected request may not add a gateway. The leader checks this, because the list of a follower may be old.
@@ -105,11 +105,11 @@ pub(super) enum Question {
     Refresh,
     /// Asks for the figures of all active rollouts. Since schema v3.
     Rollouts,
-    /// Removes the processes of a gateway that have been silent for this time. Since release 0.4.
+    /// Removes the processes of a gateway that have been silent for this time.
     Forget {
         name: GatewayName,
         silent_ms: u64,
-        /// Also removes those that members reject. Since release 0.5.
+        /// Also removes those that members reject.
         #[serde(default)]
         force: bool,
     },

@@ -1,7 +1,7 @@
 //! Sends a snapshot to a follower in chunks, and resumes after an interruption.
 //!
 //! Each attempt begins with the snapshot's head, and continues after the last confirmed chunk. A follower that no longer has
-//! the earlier chunks rejects the next one, and the transfer starts over. Followers before release 0.9 always do.
+//! the earlier chunks rejects the next one, and the transfer starts over.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -110,7 +110,7 @@ impl Authorities {
         self.keyring.current.keys().id()
     }
 
-    /// Returns `None` until there is a CA. Before that, the report could go to an older release, in plaintext.
+    /// Returns `None` until there is a CA.
     pub(crate) fn report(&self) -> Option<TrustReport> {
         let seal = self.seal_state();
         (seal != SealState::Missing).then(|| TrustReport {

@@ -197,7 +197,7 @@ pub(crate) fn hold_timeout(stop: Duration, has_jobs: bool, start: Duration) -> D
     stop + jobs + 2 * start
 }
 
-/// The setting stays, so that it also bridges crashes and reboots. Members of release 0.4 reject it.
+/// The setting stays, so that it also bridges crashes and reboots.
 pub(crate) async fn hold_requests(registry: &Registry, timeout: Duration) {
     if let Err(error) = registry.set_hold(Some(timeout)).await {
         warn(&format!("requests may fail until the program has started: {}", error.describe().0));

@@ -107,10 +107,10 @@ pub struct ClusterStatus {
     /// For how long the leader has led, by its own report. Absent without one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_seconds: Option<u64>,
-    /// False if writes through the responding member are known to fail. Only `cluster/problems` tries one. Since release 0.7.
+    /// False if writes through the responding member are known to fail. Only `cluster/problems` tries one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commits: Option<bool>,
-    /// How many more voters may fail, whichever they are. Since release 0.7.
+    /// How many more voters may fail, whichever they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure_tolerance: Option<u64>,
 }

@@ -211,7 +211,7 @@ pub fn namespace_extensions(
 pub struct NamespaceExtension {
     /// The options of [`Namespace::rollout`].
     pub rollout_options: RolloutOptions,
-    /// The versions without a share whose latest rollout was rolled back or aborted. They must get no write. Since release 0.7.
+    /// The versions without a share whose latest rollout was rolled back or aborted. They must get no write.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rejected_versions: Vec<ServiceVersion>,
 }

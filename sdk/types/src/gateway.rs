@@ -308,48 +308,47 @@ pub struct Diagnostics {
     /// The address of its admin API. The registry replaces a wildcard by the address that the report came from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admin: Option<SocketAddr>,
-    /// The problems in [`GatewayReport::nodes`] with their codes, by node id. Since release 0.5.
+    /// The problems in [`GatewayReport::nodes`] with their codes, by node id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub coded_problems: BTreeMap<NodeId, Reason>,
     /// The gateway is running, but members reject it for this reason, such as an expired token. Set by the registry, and
-    /// ignored in reports. Since release 0.5.
+    /// ignored in reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut_off: Option<Reason>,
     /// The gateway used to report, and has fallen silent without a last report. Set by the registry, and ignored in
-    /// reports. Since release 0.5.
+    /// reports.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub down: bool,
-    /// Nodes without heartbeats whose process has ended, as far as the gateway can tell. Only in reports, since release 0.5.
+    /// Nodes without heartbeats whose process has ended, as far as the gateway can tell. Only in reports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_nodes: Vec<NodeId>,
-    /// The namespaces that [`GatewayReport::more_draining`] applies to; all if empty. Only in reports, since release 0.5.
+    /// The namespaces that [`GatewayReport::more_draining`] applies to; all if empty. Only in reports.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub more_draining_in: BTreeSet<NamespaceName>,
     /// The namespaces of the gateway's token; all if empty. Set by the registry, and ignored in reports. Listed only
-    /// together with [`Diagnostics::ingress`], since release 0.5.
+    /// together with [`Diagnostics::ingress`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub scope: BTreeSet<NamespaceName>,
-    /// Describes paths that a completed rollout could not test, and that fail since. Since release 0.6.
+    /// Describes paths that a completed rollout could not test, and that fail since.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub regressions: BTreeMap<NamespaceName, Reason>,
-    /// Describes an address of a node's host name that fails while another one serves. Since release 0.7.
+    /// Describes an address of a node's host name that fails while another one serves.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub failing_addresses: BTreeMap<NamespaceName, Reason>,
-    /// The gateway's name servers, while they fail to resolve the host name of a node. Since release 0.8.
+    /// The gateway's name servers, while they fail to resolve the host name of a node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failing_name_servers: Vec<IpAddr>,
-    /// The address of a container's bridge, if an allow list has rejected a client behind it in the last 5 minutes. Since release 0.8.
+    /// The address of a container's bridge, if an allow list has rejected a client behind it in the last 5 minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejected_bridge: Option<IpAddr>,
-    /// A proxy that `trusted_proxies` does not list, if that has changed the fate of a request in the last 5 minutes. Since
-    /// release 0.9.
+    /// A proxy that `trusted_proxies` does not list, if that has changed the fate of a request in the last 5 minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub untrusted_proxy: Option<IpAddr>,
-    /// That address belongs to a container's bridge, so any visitor may have posed as the proxy. Since release 0.10.
+    /// That address belongs to a container's bridge, so any visitor may have posed as the proxy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub untrusted_proxy_is_bridge: bool,
     /// The draining nodes that get no new requests, and have only streams in flight: tunnels such as WebSockets, and responses
-    /// such as event streams that may never end. Since release 0.9.
+    /// such as event streams that may never end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub streaming_nodes: Vec<NodeId>,
 }
@@ -358,7 +357,7 @@ impl Diagnostics {
     /// Maximum number of ineffective checks in one report.
     pub const INEFFECTIVE_CHECKS_MAX: usize = 50;
 
-    /// Returns the problem of one of the gateway's nodes, whatever the gateway's release.
+    /// Returns the problem of one of the gateway's nodes.
     pub fn problem(&self, node: &NodeUse) -> Option<Reason> {
         Some(reason::legacy::resolve(node.problem.as_ref()?, self.coded_problems.get(&node.id)))
     }
@@ -381,7 +380,7 @@ pub struct Ingress {
     pub http: bool,
     /// It has an `--https` listener.
     pub https: bool,
-    /// It has an `--https` listener, and trusts no proxy that could have the certificates instead. Since release 0.8.
+    /// It has an `--https` listener, and trusts no proxy that could have the certificates instead.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_certificates: bool,
     /// The number of certificates whose key it has.
@@ -478,7 +477,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for WithDiagnostics<T> {
 pub struct GatewayForget {
     /// The name in `gateway/list`.
     pub gateway: GatewayName,
-    /// Also removes running processes that [members reject](Diagnostics::cut_off). Since release 0.5.
+    /// Also removes running processes that [members reject](Diagnostics::cut_off).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
 }

@@ -17,7 +17,7 @@ use crate::unique_keys::read_map;
 pub const VERSION_KEY: &str = "version";
 
 /// The metadata key that is `true` while a node fails its supervisor's health check, such as a container's `HEALTHCHECK`. Gateways
-/// send it no request while a healthy node can serve. Since release 0.8.
+/// send it no request while a healthy node can serve.
 pub const UNHEALTHY_KEY: &str = "kenger.unhealthy";
 /// The key under which the label agent names a node's container.
 pub const CONTAINER_ID_KEY: &str = "container-id";

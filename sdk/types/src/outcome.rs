@@ -67,7 +67,7 @@ pub enum Counter {
     /// Requests with this outcome.
     Ended(Outcome),
     /// Requests, including those in flight, in which the node was silent for longer than the [bound](latency_bound_us)
-    /// with this index: before the response head, or between two parts of the body. Since release 0.5, a request leaves this
+    /// with this index: before the response head, or between two parts of the body. A request leaves this
     /// counter again if it ends with an error status or is dismissed.
     SlowerThan(u8),
     /// Requests that have ended without saying anything about their version, and so have no outcome.

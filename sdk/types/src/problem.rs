@@ -1,4 +1,4 @@
-//! The current problems of a cluster, each with its remedy. Since release 0.5.
+//! The current problems of a cluster, each with its remedy.
 
 use std::fmt;
 
@@ -63,7 +63,7 @@ pub enum Subject {
     Token,
     /// A webhook.
     Webhook,
-    /// A labelled container, or its machine's agent. Since release 0.7.
+    /// A labelled container, or its machine's agent.
     Container,
     /// A subject of a later release.
     #[serde(other)]
@@ -98,7 +98,7 @@ fn repeated_advice(reason: &Reason, remedy: &Reason) -> Option<String> {
 }
 
 impl ClusterStatus {
-    /// Returns the problems that the status shows, whatever the release of the members.
+    /// Returns the problems that the status shows.
     pub fn problems(&self) -> Vec<Problem> {
         let of_members = self.members.iter().flat_map(|member| {
             let findings = self.absence(member).into_iter().chain(warnings(member));

@@ -1,4 +1,4 @@
-//! What a gateway reports about the current step of a rollout. Since release 0.4. All counts are cumulative.
+//! What a gateway reports about the current step of a rollout. All counts are cumulative.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -25,16 +25,16 @@ pub struct StepReport {
     /// Synthetic checks of all steps by path.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<PathCounts>,
-    /// How the versions compare on each URL that the checks have requested. Since release 0.6.
+    /// How the versions compare on each URL that the checks have requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pages: Vec<PageReport>,
-    /// The pages that the checks have not yet loaded, or on which the versions differ. Since release 0.5.
+    /// The pages that the checks have not yet loaded, or on which the versions differ.
     #[serde(default)]
     pub unvisited: u32,
-    /// The most-read pages that no check covers. Since release 0.7.
+    /// The most-read pages that no check covers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unchecked: Vec<UncheckedPage>,
-    /// The checks have URLs of visitors to replay. Since release 0.7.
+    /// The checks have URLs of visitors to replay.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_replays: bool,
     /// The health of the canary's nodes.
@@ -46,7 +46,7 @@ pub struct StepReport {
     /// Why the gateway has stopped the canary while it could not reach the registry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<String>,
-    /// The same with a code. Since release 0.5.
+    /// The same with a code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coded_stopped: Option<Reason>,
 }
@@ -168,10 +168,10 @@ pub struct PathCounts {
     pub canary: Counts,
     /// Requests to the stable version.
     pub stable: Counts,
-    /// A sample of the requests to the stable version before the rollout. Since release 0.5.
+    /// A sample of the requests to the stable version before the rollout.
     #[serde(skip_serializing_if = "Counts::is_zero")]
     pub history: Counts,
-    /// The first few distinct HTTP status codes of the canary. Since release 0.6.
+    /// The first few distinct HTTP status codes of the canary.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub canary_statuses: Vec<u16>,
     /// The same for the stable version, including its history.
@@ -197,7 +197,7 @@ pub struct OutcomeDetail {
     /// The first few distinct cohorts.
     #[serde(default)]
     pub cohorts: Vec<u8>,
-    /// Why one of them has failed although its status does not say so. Since release 0.5.
+    /// Why one of them has failed although its status does not say so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<Reason>,
 }
@@ -219,7 +219,7 @@ pub struct VersionHealth {
     /// The problem of one other node, such as `192.0.2.7:8080: 503 from /api/status`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// The same with a code. Since release 0.5.
+    /// The same with a code.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub coded_problem: Option<Reason>,
 }

@@ -138,7 +138,7 @@ pub fn split_token(token: &str) -> Result<(Option<Pin>, &str), Invalid> {
     Ok((Some(pin.parse().map_err(|Invalid(why)| invalid(&why))?), secret))
 }
 
-/// The prefix alone does not tell: release 0.3 accepts tokens such as `kenger1.prod.abc`.
+/// The prefix alone does not tell: a token in the settings may be `kenger1.prod.abc`.
 fn is_pinned(after_prefix: &str) -> bool {
     let digits = after_prefix.chars().filter(|c| *c != ':').take_while(char::is_ascii_hexdigit);
     digits.count() >= PINNED_DIGITS_MIN || after_prefix.contains(ISSUED_SECRET_START)

@@ -167,7 +167,7 @@ pub(super) fn check(r: &mut Reader, mut written: Vec<Written>) -> Vec<Arc<Token>
     tokens
 }
 
-/// Warns about placeholders if other machines can reach the API. Release 0.3 accepted them, so they are no error.
+/// Warns about placeholders if other machines can reach the API. They are no error, because clients may still use them.
 pub(super) fn warn_of_placeholders(r: &mut Reader, tokens: &[Arc<Token>], listen_api: &str) {
     let is_loopback = parse::split_host_port(listen_api).is_ok_and(|(host, _)| {
         host.as_str() == "localhost" || host.address().is_some_and(|ip| ip.to_canonical().is_loopback())

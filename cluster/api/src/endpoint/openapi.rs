@@ -27,7 +27,7 @@ pub(crate) struct Document(Bytes);
 
 impl Document {
     pub(crate) fn new(endpoints: &[Endpoint]) -> Self {
-        // Responses are described as clients parse them: a field that older members omit is optional.
+        // Responses are described as clients parse them: a field with a default is optional.
         let mut generator = SchemaSettings::draft2020_12()
             .for_deserialize()
             .with(|settings| settings.definitions_path = "/components/schemas".into())

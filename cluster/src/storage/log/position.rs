@@ -13,8 +13,8 @@ pub(crate) struct Position {
 }
 
 impl Position {
-    /// Clears the vote's `committed` flag, which is synced later. After a crash and a downgrade, release 0.3 would take
-    /// a directory without the flag for an old copy.
+    /// Clears the vote's `committed` flag, which is synced later. After a crash, a directory without the flag
+    /// must not count as an old copy.
     pub(crate) fn new(vote: Option<Vote>, committed: Option<LogId>) -> Self {
         Self { vote: vote.map(|vote| Vote { committed: false, ..vote }), committed }
     }

@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 #: The start of a pinned token, `kenger1.PIN.SECRET`.
 TOKEN_PREFIX = "kenger1."
-#: A pinned token, even a corrupt one. The prefix alone does not tell: release 0.3 accepts `kenger1.prod.abc`.
+#: A pinned token, even a corrupt one. The prefix alone does not tell: a member accepts `kenger1.prod.abc`.
 PINNED_TOKEN = re.compile(re.escape(TOKEN_PREFIX) + r"((:*[0-9a-fA-F]){16}|.*\.kgt_)")
 #: Maximum number of bytes in a token, pin or CA file.
 FILE_BYTES_MAX = 1 << 20

@@ -131,7 +131,7 @@ class Node:
     def drain(self, seconds: float) -> bool:
         """Keeps new requests away from the node, and waits until gateways have none under way to it.
 
-        Returns False after `seconds`, or at once if this registry cannot drain nodes, as older releases.
+        Returns False after `seconds`, or at once if the registry rejects the drain.
         """
         deadline = time.monotonic() + seconds
         while True:

@@ -32,7 +32,7 @@ PATIENCE_MIN = 1.5
 PROBE_TIMEOUT = 1.0
 #: Seconds that a request gets even if its deadline is closer.
 TIMEOUT_MIN = 0.05
-#: Asks for comments on an idle stream. The response has their interval, unless the member is older than release 0.7.
+#: Asks for comments on an idle stream. The response has their interval.
 KEEPALIVE_HEADER = "X-Kenger-Keepalive-Ms"
 #: A stream has failed after this many of these intervals without data.
 KEEPALIVES_MISSED_MAX = 2.25

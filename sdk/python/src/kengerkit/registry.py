@@ -308,7 +308,6 @@ class ServiceRegistry:
         }
         if not isinstance(self.health_path, _UnsetPath):
             body["health_path"] = self.health_path
-        # Registries of older releases refuse fields that they do not know.
         if self.metadata:
             body["metadata"] = self.metadata
         if self.zone:

@@ -1,4 +1,4 @@
-//! The records for `kenger restore` and `kenger retire`. Since release 0.5.
+//! The records for `kenger restore` and `kenger retire`.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ impl Client {
             .map(drop)
     }
 
-    /// As [`Self::record_command`], with the version's settings. The record of a version in use loses nothing. Since release 0.6.
+    /// As [`Self::record_command`], with the version's settings. The record of a version in use loses nothing.
     ///
     /// # Errors
     /// See [`Error`].
@@ -32,7 +32,7 @@ impl Client {
         Ok(self.call(&Call::post(path::INVENTORY_DEPLOYMENT, body, Repeat::Idempotent)?).await?.data)
     }
 
-    /// Reports a crash. If a canary's worker has crashed, the canary is rolled back. Never sent twice. Since release 0.6.
+    /// Reports a crash. If a canary's worker has crashed, the canary is rolled back. Never sent twice.
     ///
     /// # Errors
     /// See [`Error`].
@@ -40,7 +40,7 @@ impl Client {
         self.call::<IgnoredAny>(&Call::post(path::INVENTORY_CRASH, body, Repeat::Never)?).await.map(drop)
     }
 
-    /// Replaces the problems of a label agent. Idempotent. Since release 0.7.
+    /// Replaces the problems of a label agent. Idempotent.
     ///
     /// # Errors
     /// See [`Error`].

@@ -218,7 +218,7 @@ impl<R: Registry> KeepAlive<R> {
                     tokio::time::sleep(DRAIN_RETRY).await;
                 }
                 Err(error) if error.is_not_found() => return Some(true),
-                // Release 0.1 of the registry cannot drain, and the token may have been removed.
+                // The token may have been removed.
                 Err(error) => {
                     tracing::warn!(node = %self.address, %error, "the node cannot be drained");
                     return Some(false);

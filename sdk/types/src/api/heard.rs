@@ -34,7 +34,7 @@ pub struct NodeHeard {
     pub heard_ms_ago: Option<u64>,
     /// The age of its last registration, or of the heartbeat that brought it back online.
     pub registered_ms_ago: Option<u64>,
-    /// The age of the last registration of its host and port in another namespace. Since release 0.8.
+    /// The age of the last registration of its host and port in another namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claimed_ms_ago: Option<u64>,
     /// It sends no heartbeats.

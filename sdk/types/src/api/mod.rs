@@ -75,11 +75,10 @@ pub mod header {
     /// The id of a gateway's process and its name, separated by a space. Gateways send it with their requests for
     /// the feed.
     pub const GATEWAY: &str = "x-kenger-gateway";
-    /// The kinds of [resources](crate::resource) that a subscriber follows, separated by commas. It is a header
-    /// because members of release 0.3 reject unknown parameters.
+    /// The kinds of [resources](crate::resource) that a subscriber follows, separated by commas.
     pub const RESOURCES: &str = "x-kenger-resources";
     /// The milliseconds after which a subscriber wants a comment on an idle stream. The response has the interval in
-    /// effect, unless the member is older than release 0.7.
+    /// effect.
     pub const KEEPALIVE_MS: &str = "x-kenger-keepalive-ms";
     /// The IP address of a remote client whose plaintext request a gateway relays. Members treat the request as
     /// plaintext. The header can only take rights away, so it needs no authentication.

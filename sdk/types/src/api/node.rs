@@ -12,7 +12,7 @@ use crate::{
 pub(crate) mod paths {
     /// `GET`: [nodes](crate::Node), filtered by `ns`, `status` and `version`.
     pub const NODE_LIST: &str = "/api/upstream/node/list";
-    /// `POST` [`HeardQuery`](crate::api::HeardQuery), responds with a list of [`NodeHeard`](crate::api::NodeHeard). Since release 0.7.
+    /// `POST` [`HeardQuery`](crate::api::HeardQuery), responds with a list of [`NodeHeard`](crate::api::NodeHeard).
     pub const NODE_HEARD: &str = "/api/upstream/node/heard";
     /// `POST` [`NodeRegister`](super::NodeRegister).
     pub const NODE_REGISTER: &str = "/api/upstream/node/register";

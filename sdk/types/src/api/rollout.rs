@@ -79,7 +79,7 @@ impl RolloutPromote {
     }
 }
 
-/// Body of `rollout/accept`: declares that the changes of some paths of one namespace are intended. Since release 0.5.
+/// Body of `rollout/accept`: declares that the changes of some paths of one namespace are intended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -124,22 +124,22 @@ pub struct RolloutDetails {
     /// How the canary compares with the stable version, in words. It may quote paths that clients have requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verdict: Option<String>,
-    /// The verdict with its code. Since release 0.5.
+    /// The verdict with its code.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub coded_verdict: Option<Reason>,
-    /// The reasons of the listed rollouts with their codes, by rollout id. Since release 0.5.
+    /// The reasons of the listed rollouts with their codes, by rollout id.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub coded_reasons: BTreeMap<Revision, Reason>,
-    /// The paths that hold the rollout until they work or are accepted, such as `GET /old/*`. Since release 0.5.
+    /// The paths that hold the rollout until they work or are accepted, such as `GET /old/*`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changed_paths: Vec<String>,
-    /// The estimated time until `done`, including the wait for responses. Absent without an estimate. Since release 0.6.
+    /// The estimated time until `done`, including the wait for responses. Absent without an estimate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds_left: Option<u32>,
-    /// Names the most-read pages that no check covers, in the argument `command`. Since release 0.7.
+    /// Names the most-read pages that no check covers, in the argument `command`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suggestion: Option<Reason>,
-    /// With the last rollout, an operator returns to an earlier version. Since release 0.8.
+    /// With the last rollout, an operator returns to an earlier version.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rollback: bool,
 }

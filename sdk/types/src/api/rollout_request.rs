@@ -65,15 +65,15 @@ pub struct RolloutRequest {
     /// See [`RolloutOptions::no_cookie`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_cookie: Option<bool>,
-    /// Texts without which a check fails. Since release 0.5.
+    /// Texts without which a check fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = RolloutOptions::TEXTS_MAX))]
     pub require_text: Option<Vec<PageText>>,
-    /// Texts with which a check fails. Since release 0.5.
+    /// Texts with which a check fails.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = RolloutOptions::TEXTS_MAX))]
     pub forbid_text: Option<Vec<PageText>>,
-    /// Prometheus queries whose thresholds the new version must meet. Since release 0.5.
+    /// Prometheus queries whose thresholds the new version must meet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = RolloutOptions::QUERIES_MAX))]
     pub queries: Option<Vec<MetricQuery>>,

@@ -1,4 +1,4 @@
-//! Reasons for programs: a code and arguments beside the English text. Since release 0.5.
+//! Reasons for programs: a code and arguments beside the English text.
 //!
 //! ```
 //! use kenger_types::reason::{self, code};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::spec::Route;
 use crate::NamespaceName;
 
-/// Returns the namespaces that have routes, all of which are in maintenance. Since release 0.10.
+/// Returns the namespaces that have routes, all of which are in maintenance.
 pub fn namespaces_in_maintenance<'a>(routes: impl IntoIterator<Item = &'a Route>) -> BTreeSet<NamespaceName> {
     let mut closed = BTreeSet::<&NamespaceName>::new();
     let mut open = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! Routes: what gateways do with a request, by its host and path. Since release 0.4.
+//! Routes: what gateways do with a request, by its host and path.
 //!
 //! A route is a [resource](crate::resource) whose name is a [`RouteKey`] and whose spec is a [`Route`]. Gateways and
 //! `kengerctl route explain` match requests with the same [`RouteResolver`], which adds restrictions to a [`RouteTable`].

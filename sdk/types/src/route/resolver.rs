@@ -12,8 +12,7 @@ use super::table::{Match, MatchError, RouteTable};
 use crate::NamespaceName;
 
 /// A [`RouteTable`] that also finds the *guards* of a request: the routes with a restriction or a rate limit whose path a
-/// node may read the request as. Only routes to the same namespace count, because no other program gets the request. Since
-/// release 0.6.
+/// node may read the request as. Only routes to the same namespace count, because no other program gets the request.
 #[derive(Debug, Clone)]
 pub struct RouteResolver<T> {
     table: RouteTable<T>,
@@ -88,7 +87,7 @@ impl<T> RouteResolver<T> {
     }
 
     /// Returns whether a route forwards a trusted proxy's header that changes the path. Beside a guard, it must be among the
-    /// [`Route::keep_proxy_headers`], because a proxy may also forward the headers of its clients. Since release 0.7.
+    /// [`Route::keep_proxy_headers`], because a proxy may also forward the headers of its clients.
     pub fn keeps_proxy_header(&self, key: &RouteKey, route: &Route, name: &[u8]) -> bool {
         // A proxy that replaces `X-Forwarded-Prefix` lets `X_Forwarded_Prefix` pass, so only the letter case may differ.
         let is_named = |kept: &HeaderName| name.eq_ignore_ascii_case(kept.as_str().as_bytes());
@@ -143,7 +142,7 @@ impl<'t, T> Resolution<'t, '_, T> {
     }
 
     /// Returns the routes whose list of clients, such as users or networks, must have the client. `has_list` selects the kind of
-    /// list. Since release 0.7.
+    /// list.
     ///
     /// A guard's list replaces those of the routes above it, as it does for its own path: the password of `/admin` opens
     /// `/admin.css`, and that of `/` does not. A path that may also lead elsewhere, such as `/a/../admin`, needs both.
@@ -166,7 +165,7 @@ impl<'t, T> Resolution<'t, '_, T> {
             .map(|(_, value)| value)
     }
 
-    /// Returns whether a request with this method counts against the rate limit of one of its guards. Since release 0.7.
+    /// Returns whether a request with this method counts against the rate limit of one of its guards.
     ///
     /// Loading `/login.css` is no attempt to log in, but Rails accepts a `POST` to it as one.
     pub fn counts_against(&self, guard: &RouteKey, method: &[u8]) -> bool {

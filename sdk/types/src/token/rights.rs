@@ -217,7 +217,7 @@ impl FromStr for KeyPrefix {
 
 parse::json_string!(KeyPrefix);
 
-/// The configuration keys that a token may read. Any other key reads as missing. Since release 0.10.
+/// The configuration keys that a token may read. Any other key reads as missing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct ReadablePrefixes(BTreeSet<KeyPrefix>);

@@ -34,7 +34,7 @@ pub(super) struct Page {
 
 impl Page {
     /// Returns the `path_hash` that stands for a page to which a form's response has redirected, until that is loaded. A further field
-    /// would make the cookie unreadable for release 0.6.
+    /// would make the cookie unreadable for gateways that are not upgraded yet.
     pub(super) fn announced(page_hash: u32) -> u32 {
         !page_hash
     }

@@ -319,7 +319,7 @@ async fn a_drain_is_repeated_after_a_failure() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_cannot_be_drained_has_time_for_its_requests_after_the_deregistration() {
-    // The registry has release 0.1, or has removed the token.
+    // The registry rejects the drain, for example because it has removed the token.
     for code in [ErrorCode::PathNotFound, ErrorCode::Unauthenticated] {
         let fake = FakeRegistry::new(30, [Outcome::Fine, refused(code), refused(code)]);
         let registration = Registration::start(fake.clone(), node(Some(30)), steady());
