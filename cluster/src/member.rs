@@ -16,12 +16,10 @@ use futures_util::future::BoxFuture;
 use kenger_state::audit::{AuditEvent, Retention};
 use kenger_state::{Actor, Command, NodeRecord, Schema, State};
 use kenger_types::api::NodeAddress;
-use kenger_types::cluster::{ClusterDetails, ClusterStatus, MemberAddress, MemberProgress, MemberStep};
+use kenger_types::cluster::{ClusterStatus, MemberAddress, MemberProgress, MemberStep};
 use kenger_types::problem::Problem;
 use kenger_types::reason::code;
-use kenger_types::{
-    ClusterId, Extended, MemberId, NamespaceName, NodeId, Revision, ServiceVersion, Timestamp,
-};
+use kenger_types::{ClusterId, MemberId, NamespaceName, NodeId, Revision, ServiceVersion, Timestamp};
 use tokio::sync::{OnceCell, watch};
 
 use crate::backup::Seed;
@@ -224,7 +222,7 @@ impl Member {
             if self.parts().stopping().is_cancelled() {
                 return Err(ProposeError::Stopping);
             }
-            self.parts().check_schema(&command, &actor).await?;
+            self.parts().check_schema(&command).await?;
             let committed = self.parts().proposer.propose(command, actor).await?;
 
             // A write that was synced just before the loss may have been applied too late for the backup.
@@ -287,7 +285,7 @@ impl Member {
         }
     }
 
-    /// Returns how long ago the leader heard from these nodes, and omits unknown ones. Needs [`Schema::V7`].
+    /// Returns how long ago the leader heard from these nodes, and omits unknown ones.
     ///
     /// # Errors
     /// No leader responded.
@@ -324,8 +322,8 @@ impl Member {
         self.parts().first_write.wait().await;
     }
 
-    /// Returns true if every member runs a release that understands `schema`. In a new cluster, waits until this
-    /// is decided, for at most two seconds.
+    /// Returns true if every member runs a release that understands `schema`. In a new cluster, first waits for
+    /// [`Schema::FLOOR`], for at most two seconds.
     pub async fn supports(&self, schema: Schema) -> bool {
         self.parts().first_write.wait().await;
         self.state().schema() >= schema
@@ -391,9 +389,9 @@ impl Member {
     }
 
     /// Returns the status of the cluster. Asks the other members for theirs.
-    pub async fn cluster_status(&self) -> Extended<ClusterStatus, ClusterDetails> {
+    pub async fn cluster_status(&self) -> ClusterStatus {
         let mut status = self.diagnose().await.status;
-        self.parts().reporter.add_clock_warnings(&mut status.inner.members);
+        self.parts().reporter.add_clock_warnings(&mut status.members);
         status
     }
 
@@ -432,10 +430,7 @@ impl Member {
         Box::pin(async move {
             let parts = self.parts();
             let problems = parts.own_problems();
-            parts
-                .tls_reporter
-                .collect(&parts.leader, self.id(), &problems, self.state().schema(), timeout)
-                .await
+            parts.tls_reporter.collect(&parts.leader, self.id(), &problems, timeout).await
         })
     }
 

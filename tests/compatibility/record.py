@@ -20,15 +20,14 @@ import history
 import interface
 import restrictions
 import stored
+import three_members
 import webhook
 from launcher import eventually, fetch, new_host, wait_until
 from member import ENGINES, Member
 from recordings import RELEASES
+from three_members import SNAPSHOT_FLAGS, ThreeMembers
 
 import machine
-
-# Small enough that the data directory has a snapshot as well as later log entries.
-SNAPSHOT_FLAGS = ["--snapshot-after-entries=10", "--snapshot-keep-entries=2"]
 
 
 def write_json(path: Path, content: object) -> None:
@@ -105,6 +104,12 @@ def record_stores(kenger: Path, output: Path) -> None:
             record_cluster(member, output)
 
 
+def record_three_members(kenger: Path, output: Path) -> None:
+    with temporary_directory() as directory, ThreeMembers(directory, *SNAPSHOT_FLAGS, kenger=kenger) as cluster:
+        write_json(output / "cluster.json", three_members.populate(cluster))
+        write_archive(output / "cluster.txz", directory, [cluster.data_dir(index).name for index in range(3)])
+
+
 def record_machine(kenger: Path, output: Path) -> None:
     with temporary_directory() as directory, machine.Machine(directory, kenger) as first:
         first.boot()
@@ -112,15 +117,14 @@ def record_machine(kenger: Path, output: Path) -> None:
         write_archive(output / "machine.txz", first.root, machine.DIRECTORIES)
 
 
-def record_interface(kenger: Path, source: Path, output: Path) -> None:
+def record_interface(kenger: Path, source: Path) -> None:
     files = [*source.glob("**/src/**/*.rs"), *source.glob("docs/*.md"), source / "README.md"]
     mentions = "\n".join(file.read_text() for file in files)
     with temporary_directory() as directory:
         lines = interface.collect(kenger, directory, source, mentions)
 
-    for earlier in RELEASES.glob("*/interface.txt"):
-        lines -= set(earlier.read_text().splitlines())
-    (output / "interface.txt").write_text("".join(f"{line}\n" for line in sorted(lines)))
+    lines |= set(interface.RELEASED.read_text().splitlines())
+    interface.RELEASED.write_text("".join(f"{line}\n" for line in sorted(lines)))
 
 
 def main() -> None:
@@ -138,10 +142,11 @@ def main() -> None:
 
     if not arguments.same_format:
         record_stores(kenger, output)
+        record_three_members(kenger, output)
         record_machine(kenger, output)
     with temporary_directory() as directory, Member(directory, kenger=kenger) as member:
         ended_nodes.record(member, output / "ended.cache")
-    record_interface(kenger, arguments.source, output)
+    record_interface(kenger, arguments.source)
 
 
 if __name__ == "__main__":

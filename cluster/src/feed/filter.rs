@@ -21,7 +21,6 @@ pub struct FeedFilter {
     key_prefixes: Option<BTreeSet<KeyPrefix>>,
     /// The starts of the selected keys. None of them starts with another.
     key_ranges: BTreeSet<String>,
-    needs_folded_splits: bool,
 }
 
 /// The routes whose password hashes and request headers a reader gets.
@@ -93,12 +92,6 @@ impl FeedFilter {
         Self { key_ranges: outermost(common), ..self }
     }
 
-    /// Selects the same for a subscriber that does not know splits. Its snapshots must express them by the weights of nodes.
-    #[must_use]
-    pub fn with_folded_splits(self) -> Self {
-        Self { needs_folded_splits: true, ..self }
-    }
-
     /// Also selects the public resources of these kinds: those of the selected namespaces and of the cluster.
     #[must_use]
     pub fn with_kinds(self, kinds: impl IntoIterator<Item = KindName>) -> Self {
@@ -110,10 +103,6 @@ impl FeedFilter {
     pub fn with_secrets(self, secrets: RouteSecrets) -> Self {
         // Subscribers share their snapshots only if their filters are equal.
         if self.kinds.is_empty() { self } else { Self { secrets, ..self } }
-    }
-
-    pub fn needs_folded_splits(&self) -> bool {
-        self.needs_folded_splits
     }
 
     pub fn is_config(&self) -> bool {

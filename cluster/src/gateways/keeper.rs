@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,8 +12,8 @@ use kenger_judge::StepReports;
 use kenger_state::NodeRecord;
 use kenger_types::api::{RolloutDetails, RolloutNow};
 use kenger_types::gateway::{Delay, ForgetOutcome, Gateway, GatewayReport, WithDiagnostics};
-use kenger_types::reason::legacy;
 use kenger_types::{Extended, GatewayName, NamespaceName, Revision};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -50,10 +50,6 @@ const NOTES_GATHER: Duration = Duration::from_millis(100);
 
 /// The leader sends the list of gateways to the other members this often, so that the next leader can name silent ones.
 const SHARE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// A leader of release 0.2 does not answer the question for the list, but sends the list within [`SHARE_INTERVAL`]. Each
-/// question takes some seconds then. A leader of release 0.1 has no list.
-const LIST_REFUSALS_MAX: usize = 4;
 
 /// A new leader may not know all gateways. They connect to it and report within this time.
 const FIRST_REPORTS_WITHIN: Duration = Duration::from_secs(3);
@@ -163,18 +159,14 @@ impl GatewayKeeper {
         self.shared.ask(&Question::Refresh).await.map(drop)
     }
 
-    /// See [`GatewayTable::forget`]. Returns `None` if the leader's release cannot do so.
+    /// See [`GatewayTable::forget`].
     ///
     /// # Errors
     /// There is no leader.
-    pub(crate) async fn forget(
-        &self,
-        name: &GatewayName,
-        force: bool,
-    ) -> Result<Option<ForgetOutcome>, ReadError> {
-        let Some(first) = self.forget_silent(name, SILENT_AFTER, force).await? else { return Ok(None) };
+    pub(crate) async fn forget(&self, name: &GatewayName, force: bool) -> Result<ForgetOutcome, ReadError> {
+        let first = self.forget_silent(name, SILENT_AFTER, force).await?;
         if first.running == 0 {
-            return Ok(Some(first));
+            return Ok(first);
         }
 
         // A process that has reported recently may have died since.
@@ -185,11 +177,9 @@ impl GatewayKeeper {
             tokio::time::sleep(LIVENESS_PROBE_WAIT).await;
         }
 
-        let Some(mut outcome) = self.forget_silent(name, env.now() - began, force).await? else {
-            return Ok(None);
-        };
+        let mut outcome = self.forget_silent(name, env.now() - began, force).await?;
         outcome.forgotten += first.forgotten;
-        Ok(Some(outcome))
+        Ok(outcome)
     }
 
     async fn forget_silent(
@@ -197,10 +187,12 @@ impl GatewayKeeper {
         name: &GatewayName,
         silent_for: Duration,
         force: bool,
-    ) -> Result<Option<ForgetOutcome>, ReadError> {
+    ) -> Result<ForgetOutcome, ReadError> {
         let question = Question::Forget { name: name.clone(), silent_ms: millis(silent_for), force };
-        let attempt = |leader| async { forget_outcome(self.shared.ask_once(leader, &question).await) };
-        self.shared.leader.until_answered(attempt).await
+        match self.shared.ask(&question).await? {
+            Answer::Forgotten(outcome) => Ok(outcome),
+            _ => Err(unexpected()),
+        }
     }
 
     /// Returns the present figures of all active rollouts.
@@ -221,7 +213,7 @@ impl GatewayKeeper {
         &self,
         figures: BTreeMap<NamespaceName, Extended<RolloutNow, RolloutDetails>>,
     ) {
-        *lock(&self.shared.rollouts) = figures;
+        *self.shared.rollouts.lock() = figures;
     }
 
     /// Asks the gateways for reports to this leader, and returns those about a rollout of each of these namespaces.
@@ -231,7 +223,7 @@ impl GatewayKeeper {
     ) -> BTreeMap<NamespaceName, StepReports> {
         self.shared.refresh(self.shared.leader.env.now()).await;
         let now = self.shared.leader.env.now();
-        let table = lock(&self.shared.table);
+        let table = self.shared.table.lock();
         namespaces.into_iter().map(|name| (name.clone(), table.step_reports(name, now))).collect()
     }
 
@@ -256,12 +248,12 @@ impl GatewayKeeper {
 
     /// See [`GatewayTable::is_lost`]. Only the leader knows.
     pub(crate) fn is_lost(&self, node: &NodeRecord) -> Option<bool> {
-        lock(&self.shared.table).is_lost(node)
+        self.shared.table.lock().is_lost(node)
     }
 
     /// Notes that a client was sent data and may route by it. Gateways that report themselves may be noted, too.
     pub(crate) fn note(&self, reader: Reader) {
-        let mut notes = lock(&self.shared.notes);
+        let mut notes = self.shared.notes.lock();
         // Clients with ended tokens must leave room for the others.
         let room = if reader.rejection.is_some() { REJECTED_MAX } else { GATEWAYS_MAX };
         if notes.len() < room {
@@ -272,7 +264,7 @@ impl GatewayKeeper {
 
     /// Returns whether this member has the client in its list, which on a follower is some seconds old.
     pub(crate) fn knows(&self, reader: &Reader) -> bool {
-        lock(&self.shared.table).contains(&reader.key())
+        self.shared.table.lock().contains(&reader.key())
     }
 
     /// Notifies when gateways shall report at once.
@@ -351,7 +343,7 @@ impl Shared {
                     report.inner.revision = Revision(0);
                 }
                 let has_stopped = report.stopped;
-                let has_room = lock(&self.table).report(report, now);
+                let has_room = self.table.lock().report(report, now);
                 self.changed.send_replace(());
                 if has_stopped {
                     self.share_removal().await;
@@ -359,7 +351,7 @@ impl Shared {
                 if has_room { Ok(Answer::Noted) } else { Err(ReadError::TooMany(GATEWAYS_MAX)) }
             }
             Question::Readers(readers) => {
-                let mut table = lock(&self.table);
+                let mut table = self.table.lock();
                 readers.iter().for_each(|reader| table.note(reader.clone(), now));
                 drop(table);
                 self.changed.send_replace(());
@@ -367,7 +359,7 @@ impl Shared {
             }
             Question::List(after) => {
                 let newest = self.state.load().revision();
-                let (gateways, last) = lock(&self.table).list(after.as_ref(), newest, now);
+                let (gateways, last) = self.table.lock().list(after.as_ref(), newest, now);
                 Ok(Answer::Gateways(gateways, last))
             }
             Question::Delays { condition, wait_ms } => {
@@ -375,14 +367,14 @@ impl Shared {
                 let (done, delays) = self.hold(condition, until).await;
                 Ok(Answer::Delays(done, delays))
             }
-            Question::AllKnown => Ok(Answer::Known(lock(&self.table).known(now))),
-            Question::Rollouts => Ok(Answer::Rollouts(lock(&self.rollouts).clone())),
+            Question::AllKnown => Ok(Answer::Known(self.table.lock().known(now))),
+            Question::Rollouts => Ok(Answer::Rollouts(self.rollouts.lock().clone())),
             Question::Refresh => {
                 self.refresh(now).await;
                 Ok(Answer::Noted)
             }
             Question::Forget { name, silent_ms, force } => {
-                let outcome = lock(&self.table).forget(name, Duration::from_millis(*silent_ms), *force, now);
+                let outcome = self.table.lock().forget(name, Duration::from_millis(*silent_ms), *force, now);
                 if outcome.forgotten > 0 {
                     tracing::info!(gateway = %name, force = *force, "an operator has removed a gateway");
                     self.changed.send_replace(());
@@ -398,21 +390,19 @@ impl Shared {
         self.has_list.store(true, Ordering::Relaxed);
         // The leader knows more than an earlier one.
         if self.leader.observer.lead().is_none() {
-            lock(&self.table).adopt(readers, self.leader.env.now());
+            self.table.lock().adopt(readers, self.leader.env.now());
         }
     }
 
     /// Asks the leader for the list of gateways, until this member has it.
     async fn fetch_list(self: Arc<Self>) {
-        let mut refusals = 0;
-        while !self.has_list.load(Ordering::Relaxed) && refusals < LIST_REFUSALS_MAX {
+        while !self.has_list.load(Ordering::Relaxed) {
             match self.ask(&Question::AllKnown).await {
                 Ok(Answer::Known(readers)) => self.adopt(&readers),
                 Err(ReadError::Stopping) => return,
-                _ => refusals += usize::from(self.leader.leader().is_ok()),
+                _ => {}
             }
         }
-        self.has_list.store(true, Ordering::Relaxed);
     }
 
     /// Waits until all gateways meet the condition, or until this time.
@@ -422,7 +412,7 @@ impl Shared {
             // Marked as seen before the table is read, so that no report is missed.
             changed.borrow_and_update();
             let now = self.leader.env.now();
-            let (done, mut delays) = lock(&self.table).delays(condition, now);
+            let (done, mut delays) = self.table.lock().delays(condition, now);
             delays.extend(self.first_reports(now));
             if delays.is_empty() || now >= until {
                 return (done, delays);
@@ -438,7 +428,7 @@ impl Shared {
         let asked_at = self.ask_for_reports(self.state.load().revision(), now);
         loop {
             changed.borrow_and_update();
-            if lock(&self.table).have_all_reported_since(asked_at) {
+            if self.table.lock().have_all_reported_since(asked_at) {
                 return;
             }
             if timeout_at(now + REFRESH_MAX, changed.changed()).await.is_err() {
@@ -450,7 +440,7 @@ impl Shared {
     /// Asks the gateways for reports, unless they were just asked for the same revision. Otherwise clients that wait for a
     /// silent gateway would keep all others busy. Returns the time of the last question.
     fn ask_for_reports(&self, revision: Revision, now: Instant) -> Instant {
-        let mut asked = lock(&self.asked);
+        let mut asked = self.asked.lock();
         match *asked {
             Some((last, at)) if revision <= last && now - at < ASK_AGAIN_AFTER => at,
             _ => {
@@ -471,7 +461,7 @@ impl Shared {
 
     /// Returns the time from which on this leader knows all gateways.
     fn complete_at(&self, term: LeadTerm, now: Instant) -> Instant {
-        let mut complete = lock(&self.complete);
+        let mut complete = self.complete.lock();
         match *complete {
             Some((known, at)) if known == term => at,
             _ => complete.insert((term, now + FIRST_REPORTS_WITHIN)).1,
@@ -514,7 +504,7 @@ impl Shared {
     }
 
     async fn share(&self, now: Instant) {
-        let question = Question::Known(lock(&self.table).known(now));
+        let question = Question::Known(self.table.lock().known(now));
         let others = self.leader.observer.others();
         join_all(others.iter().map(|address| self.ask_member(address, &question))).await;
     }
@@ -524,7 +514,7 @@ impl Shared {
         loop {
             self.noted.notified().await;
             tokio::time::sleep(NOTES_GATHER).await;
-            let readers: Vec<_> = std::mem::take(&mut *lock(&self.notes)).into_values().collect();
+            let readers: Vec<_> = std::mem::take(&mut *self.notes.lock()).into_values().collect();
             if let Err(error) = self.ask(&Question::Readers(readers)).await {
                 tracing::debug!(%error, "the leader did not get the notes about gateways");
             }
@@ -532,39 +522,6 @@ impl Shared {
     }
 }
 
-/// Returns `None` if the leader does not know the question, so that it is not retried.
-fn forget_outcome(answer: Result<Answer, ReadError>) -> Result<Option<ForgetOutcome>, ReadError> {
-    match answer {
-        Ok(Answer::Forgotten(outcome)) => Ok(Some(outcome)),
-        Ok(_) => Err(unexpected()),
-        Err(ReadError::NoLeader(reason)) if legacy::is_forget_unsupported(&reason) => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn unexpected() -> ReadError {
     ReadError::NoLeader("the leader sent an unexpected response".to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_leader_that_cannot_forget_is_not_mistaken_for_a_missing_leader() {
-        #[derive(Debug, serde::Deserialize)]
-        enum OldQuestion {
-            Refresh,
-        }
-        let question = Question::Forget { name: "edge".parse().unwrap(), silent_ms: 0, force: false };
-        let error =
-            serde_json::from_slice::<OldQuestion>(&serde_json::to_vec(&question).unwrap()).unwrap_err();
-
-        assert_eq!(forget_outcome(Err(ReadError::NoLeader(error.to_string()))), Ok(None));
-        assert!(forget_outcome(Err(ReadError::NoLeader("this member does not lead".to_owned()))).is_err());
-    }
 }

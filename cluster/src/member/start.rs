@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use kenger_state::Schema;
 use kenger_state::State;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -59,10 +60,11 @@ pub(super) async fn start(
     let (checkpoints, taken) = mpsc::channel(1);
     let digest = Arc::new(OwnDigest::default());
     tokio::spawn(Arc::clone(&digest).follow(taken, env.workers()).boxed());
+    let (schema, applied_schema) = watch::channel(Schema::default());
     let publisher = {
         let sessions = Arc::clone(&sessions);
         let hub = Arc::clone(&hub);
-        move |transport, authorities| Publisher { transport, authorities, sessions, hub, checkpoints }
+        move |authorities| Publisher { authorities, schema, sessions, hub, checkpoints }
     };
     let (fatal, stop) = (Arc::new(FirstFatalError::default()), CancellationToken::new());
     let replica = Replica::start(&config, &env, publisher, &fatal, &stop).await?;
@@ -80,7 +82,8 @@ pub(super) async fn start(
     };
     let health =
         Arc::new(Monitor::new(leader.clone(), Arc::clone(&replica.local), replica.store.log_store.clone()));
-    let first_write = FirstWrite::new(replica.state.clone(), Arc::clone(&replica.authorities));
+    let first_write =
+        FirstWrite::new(replica.state.clone(), Arc::clone(&replica.authorities), applied_schema);
     let proposer = Arc::new(Proposer::new(raft.clone(), leader.clone(), first_write.clone()));
     let cluster = RaftCluster {
         leader: leader.clone(),
@@ -100,7 +103,7 @@ pub(super) async fn start(
         obstacles: Arc::clone(&obstacles),
         digest,
         authorities: Arc::clone(&replica.authorities),
-        clock: Arc::new(ClusterClock::new(leader.clone(), replica.state.clone())),
+        clock: Arc::new(ClusterClock::new(leader.clone())),
         disk: watch::Sender::default(),
         health: Arc::clone(&health),
         commit_tests: StatusReporter::test_commits(Arc::clone(&proposer)),
@@ -166,10 +169,6 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
     let LocalMember { env, starts, .. } = &*replica.local;
     starts.run(RunningRaft {
         raft: replica.raft.metrics(),
-        schema: {
-            let state = replica.state.clone();
-            Box::new(move || state.load().schema())
-        },
         has_leader: {
             let observer = leader.observer.clone();
             Box::new(move || observer.leadership().leader.is_some())
@@ -327,7 +326,7 @@ async fn follow_moves(parts: Arc<Parts>) {
 
 /// Checks the secret and the static member list.
 fn check(config: &MemberConfig) -> Result<(), StartError> {
-    if config.peer_secrets().any(|secret| secret.verbatim().is_empty()) {
+    if config.peer_secrets().any(|secret| secret.normalized().is_empty()) {
         let reason = "the peer secret is empty; give all members the same random one";
         return Err(StartError::Identity(reason.to_owned()));
     }

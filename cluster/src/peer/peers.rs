@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::join_all;
-use kenger_state::Schema;
 use kenger_types::MemberId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -21,6 +20,7 @@ use super::identity::PeerAddress;
 use super::introduction;
 use super::local::LocalMember;
 use super::message::{Request, Response};
+use super::release;
 use super::vitals::LinkFault;
 use crate::config::StaticMember;
 
@@ -76,7 +76,7 @@ impl Peers {
 
     /// Returns when each member last forwarded a write to this one.
     pub(crate) fn forwarded_at(&self) -> MutexGuard<'_, BTreeMap<MemberId, Instant>> {
-        self.forwarded_at.lock().unwrap_or_else(PoisonError::into_inner)
+        self.forwarded_at.lock()
     }
 
     /// Sends a request and waits for the answer, for at most `limit` in total.
@@ -123,14 +123,6 @@ impl Peers {
     ) -> Result<PendingAnswer, CallError> {
         debug_assert!(request.fits(purpose), "{} on a {purpose:?} connection", request.name());
         let connection = self.link(to, purpose).connection().await.map_err(CallError::NotSent)?;
-        if !connection.introduced() && request.since() > Schema::V1 {
-            let reason = format!(
-                "member {} runs version 0.1, which does not know the request \"{}\"; upgrade it first",
-                to.member,
-                request.name()
-            );
-            return Err(CallError::NotSent(reason));
-        }
         connection.send(request).await
     }
 
@@ -145,21 +137,6 @@ impl Peers {
     /// Starts to open a connection, unless there is one.
     pub(crate) fn connect_in_background(&self, to: &PeerAddress, purpose: Purpose) {
         self.link(to, purpose).open();
-    }
-
-    /// Finds out whether all other founders of a cluster know schema V7: an earlier release closes the connection at a ping.
-    pub(crate) async fn learn_schema(&self, founders: &[PeerAddress]) {
-        let ping = Request::Ping(Bytes::new());
-        let responses =
-            join_all(founders.iter().map(|to| self.call(to, Purpose::Probe, &ping, CONNECT_TIMEOUT)));
-        if responses.await.iter().all(Result::is_ok) {
-            self.local.transport.observe(Schema::V7);
-        }
-    }
-
-    /// See [`Transport::supports`](super::Transport::supports).
-    pub(crate) fn support(&self, schema: Schema) -> bool {
-        self.local.transport.supports(schema)
     }
 
     /// Returns true if full-sized packets pass to a member and back. If not, the link has a [fault](Self::fault) afterwards.
@@ -201,7 +178,7 @@ impl Peers {
     }
 
     fn link(&self, to: &PeerAddress, purpose: Purpose) -> Arc<Link> {
-        let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.lock();
         let link = links.get(&(to.member, purpose)).filter(|link| link.to == *to);
         if let Some(link) = link {
             return Arc::clone(link);
@@ -262,7 +239,7 @@ type Outcome = Result<Arc<Connection>, String>;
 
 impl Link {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns the connection, and opens it if necessary. All callers share one attempt, which continues
@@ -350,19 +327,16 @@ impl Link {
 
     async fn connect(&self, to: &PeerAddress, has_stalled: bool) -> io::Result<Connection> {
         let (mut reader, mut writer, remote) = self.local.connect(to, self.purpose).await?;
-        let mut valid = None;
-        match (remote.introduces, self.purpose) {
-            (true, Purpose::Probe) => drop(introduction::ask_for_start(&mut reader).await?),
-            (true, _) => {
-                let halves = (&mut reader, &mut writer);
-                valid = Some(introduction::ask(&self.local.starts, &remote.identity, halves).await?);
+        let stop = if self.purpose == Purpose::Probe {
+            introduction::ask_for_start(&mut reader).await?;
+            self.local.stop.clone()
+        } else {
+            if remote.may_be_too_old {
+                release::check(to.member, &release::ask(&self.local, to).await?).map_err(denied)?;
             }
-            (false, _) => self.local.starts.check_old_release(self.to.member).map_err(denied)?,
-        }
-        let stop = valid.as_ref().unwrap_or(&self.local.stop);
-        let halves = (reader, writer);
-        let transport = Arc::clone(&self.local.transport);
-        let connection = Connection::start(halves, remote.introduces, self.purpose, transport, stop);
+            introduction::ask(&self.local.starts, &remote.identity, (&mut reader, &mut writer)).await?
+        };
+        let connection = Connection::start((reader, writer), self.purpose, &stop);
 
         // Votes, heartbeats and vitals are small, and must pass wherever they can.
         if has_stalled && self.purpose != Purpose::Control {

@@ -1,6 +1,6 @@
 //! Checks that a requested rollout can reach a verdict, and plans its steps. Operators and the leader start rollouts the same way.
 
-use kenger_state::{Command, Schema, State};
+use kenger_state::{Command, State};
 use kenger_types::api::RolloutRequest;
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
 use kenger_types::policy::Policy;
@@ -22,13 +22,12 @@ pub struct RolloutPlan<'a> {
 
 impl<'a> RolloutPlan<'a> {
     /// # Errors
-    /// The policies disagree, a version is mistyped, or the options are too many or too new for a member.
+    /// The policies disagree, a version is mistyped, or the options are too many.
     pub fn new(state: &'a State, mut request: RolloutRequest) -> Result<Self, Invalid> {
         request.apply_defaults(|ns| {
             state.resource::<Policy>(ns.as_str()).map(|it| it.value.rollout_defaults()).unwrap_or_default()
         })?;
         request.options().validate()?;
-        check_members(state, &request.options())?;
 
         let services = request.services();
         for Replacement { ns, from, to } in &services {
@@ -37,9 +36,9 @@ impl<'a> RolloutPlan<'a> {
         Ok(Self { state, request, services, is_rollback: false })
     }
 
-    /// Records that an operator returns to an earlier version, if all members can store that.
+    /// Records that an operator returns to an earlier version.
     pub fn mark_as_rollback(&mut self) {
-        self.is_rollback = self.state.schema() >= Schema::V8;
+        self.is_rollback = true;
     }
 
     /// Returns whether [`RolloutPlan::into_command`] looks at the gateways.
@@ -119,22 +118,6 @@ pub(super) fn is_traffic_known(gateways: &[WithDiagnostics<Gateway>], ns: &Names
     !unmeasured.any(|gateway| gateway.namespaces.contains_key(ns))
 }
 
-/// Fails if a member could not store the options.
-fn check_members(state: &State, options: &RolloutOptions) -> Result<(), Invalid> {
-    if options.has_vetoes() && state.schema() < Schema::V5 {
-        let message = "a member still runs a release before 0.5; upgrade all members, or start without texts and queries";
-        return Err(Invalid(message.to_owned()));
-    }
-    if *options == RolloutOptions::default() || state.schema() >= Schema::V4 {
-        return Ok(());
-    }
-
-    let flags = options.flags().join(" ");
-    Err(Invalid(format!(
-        "a member still runs a release before 0.4; upgrade all members, or start without `{flags}`"
-    )))
-}
-
 /// Fails if no gateway can provide the evidence about a namespace.
 fn check_gateways(
     gateways: &[WithDiagnostics<Gateway>],
@@ -142,10 +125,8 @@ fn check_gateways(
     options: &RolloutOptions,
 ) -> Result<(), Reason> {
     let serving = || gateways.iter().filter(|gateway| gateway.namespaces.contains_key(ns));
-    let reporting = || serving().filter(|gateway| gateway.status == GatewayStatus::Reporting);
-    if reporting().any(|gateway| options.checks.is_empty() || !gateway.predates_0_4()) {
-        let ignores_texts = !options.texts.is_empty() && reporting().all(|gateway| gateway.predates_0_5());
-        return if ignores_texts { Err(reason::no_gateway_for_texts(ns)) } else { Ok(()) };
+    if serving().any(|gateway| gateway.status == GatewayStatus::Reporting) {
+        return Ok(());
     }
 
     Err(match serving().find_map(|it| Some((&it.name, it.diagnostics.foreign_cluster?))) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use kenger_sdk::{Client, Consistency, HistoryQuery, NodeQuery};
 use kenger_types::api::{NamespaceAdd, RolloutDetails, RolloutRequest, RolloutSelect, SplitSet};
 use kenger_types::inventory::{AWAIT_MACHINES, ROLLBACK};
-use kenger_types::policy::{Period, Policy, ReplayPattern, RolloutPolicy};
+use kenger_types::policy::{Period, Policy, ReplayPattern};
 use kenger_types::reason::{Reason, code};
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::route::{Route, RouteKey};
@@ -158,7 +158,7 @@ impl Registry {
     pub(crate) async fn rollouts(&self) -> Result<Vec<Rollout>> {
         let history =
             self.client.rollouts(Some(&self.namespace), Consistency::Linearizable).await?.data.pop();
-        Ok(history.map(|history| history.rollouts).unwrap_or_default())
+        Ok(history.map(|history| history.inner.rollouts).unwrap_or_default())
     }
 
     pub(crate) async fn active_rollout(&self) -> Result<Option<Rollout>> {
@@ -175,8 +175,7 @@ impl Registry {
     }
 
     async fn details(&self) -> Result<RolloutDetails> {
-        let mut listed =
-            self.client.rollouts_with_details(Some(&self.namespace), Consistency::Linearizable).await?;
+        let mut listed = self.client.rollouts(Some(&self.namespace), Consistency::Linearizable).await?;
         Ok(listed.data.pop().map(|listed| listed.extension).unwrap_or_default())
     }
 
@@ -398,17 +397,13 @@ impl Registry {
         request.again = true;
         request.steps = Some(vec![Share::ALL].try_into()?);
         request.manual = Some(true);
-        let policy = self.client.resource::<Policy>(self.namespace.as_str()).await?;
-        disable_checks_and_vetoes(
-            &mut request,
-            &policy.map(|stored| stored.spec).unwrap_or_default().rollout,
-        );
+        disable_checks_and_vetoes(&mut request);
         self.start_or_join(&request).await.map(Some)
     }
 
     /// The leader or another machine may have started the same rollout.
     async fn start_or_join(&self, request: &RolloutRequest) -> Result<Revision> {
-        match self.client.start_rollout_with_options(request).await {
+        match self.client.start_rollout(request).await {
             Ok(rollout) => Ok(rollout.id),
             Err(error) => {
                 let same = self.active_rollout().await?.filter(|active| active.to == request.to);
@@ -455,18 +450,16 @@ impl Registry {
     }
 }
 
-fn disable_checks_and_vetoes(request: &mut RolloutRequest, policy: &RolloutPolicy) {
+fn disable_checks_and_vetoes(request: &mut RolloutRequest) {
     request.checks = Some(Vec::new());
-    // Members of release 0.4 reject these fields, even if they are empty.
-    if policy.has_veto_fields() {
-        request.require_text = Some(Vec::new());
-        request.forbid_text = Some(Vec::new());
-        request.queries = Some(Vec::new());
-    }
+    request.require_text = Some(Vec::new());
+    request.forbid_text = Some(Vec::new());
+    request.queries = Some(Vec::new());
 }
 
 #[cfg(test)]
 mod tests {
+    use kenger_types::policy::RolloutPolicy;
     use serde_json::{from_value, json};
 
     use super::*;
@@ -474,12 +467,9 @@ mod tests {
     #[test]
     fn the_policy_cannot_veto_a_switch() {
         let mut request = RolloutRequest::new("web".parse().unwrap(), "v1".parse().unwrap());
-        disable_checks_and_vetoes(&mut request, &RolloutPolicy::default());
-        assert!(request.queries.is_none());
-
         let policy = json!({"require_text": ["New"], "forbid_text": ["Old"], "queries": ["a < 1"]});
         let policy: RolloutPolicy = from_value(policy).unwrap();
-        disable_checks_and_vetoes(&mut request, &policy);
+        disable_checks_and_vetoes(&mut request);
         request.apply_defaults(|_| policy.clone()).unwrap();
         assert_eq!(request.options().quoted_flags(), "");
     }

@@ -4,15 +4,15 @@ mod identity;
 mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_types::certificate::{AcmeChallenge, Certificate};
-use kenger_types::feed::{ChangeEvent, FeedExtension, SnapshotEvent};
+use kenger_types::feed::{ChangeEvent, SnapshotEvent};
 use kenger_types::resource::{Kind, Resource};
 use kenger_types::route::{GroupName, Route};
-use kenger_types::{ClusterId, Extended, FeedDigest, NamespaceName, Revision};
-use serde::{Deserialize, Serialize};
+use kenger_types::{ClusterId, FeedDigest, NamespaceName, Revision};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -38,25 +38,21 @@ const RETIRE_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) enum FeedUpdate {
     /// The whole state of the registry.
-    Snapshot(Extended<SnapshotEvent, FeedExtension>),
+    Snapshot(SnapshotEvent),
     /// The changes of one revision.
-    Change(Extended<ChangeEvent, FeedExtension>),
+    Change(ChangeEvent),
     /// All changes up to this revision have been sent. The digest of the registry's state, if there is one.
     Reached(Revision, Option<FeedDigest>),
 }
 
-/// What the gateway that wrote a cache has followed. Part of the cache file.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// What the gateway that wrote a cache has followed.
+#[derive(Debug)]
 pub(crate) struct CacheScope {
-    /// The namespaces that the gateway followed. The snapshot does not show whether others exist. Empty in files of releases
-    /// 0.1 and 0.2: they may have no splits, but weights that express them, so that the gateway needs a new snapshot.
-    #[serde(default, rename = "followed_with_splits")]
+    /// The snapshot does not show whether other namespaces exist.
     pub(crate) namespaces: BTreeSet<NamespaceName>,
-    /// The gateway followed routes, and therefore all namespaces. Since release 0.4.
-    #[serde(default)]
+    /// The gateway followed routes, and therefore all namespaces.
     pub(crate) has_routes: bool,
-    /// The gateway followed all namespaces, for routes or for DNS. Since release 0.4.
-    #[serde(default)]
+    /// The gateway followed all namespaces, for routes or for DNS.
     pub(crate) has_all_namespaces: bool,
 }
 
@@ -213,13 +209,12 @@ impl Router {
     /// The snapshot belongs to another cluster or is inconsistent.
     pub(crate) fn restore(
         &self,
-        snapshot: Extended<SnapshotEvent, FeedExtension>,
+        snapshot: SnapshotEvent,
         scope: &CacheScope,
         is_same_release: bool,
     ) -> Result<(), ApplyError> {
         // The feed marks a route without its secrets in this way, and the token may be another one now.
-        let lacks_secrets =
-            snapshot.extension.resources.iter().any(|resource| resource.mod_revision == Revision(0));
+        let lacks_secrets = snapshot.resources.iter().any(|resource| resource.mod_revision == Revision(0));
         self.apply([FeedUpdate::Snapshot(snapshot)])?;
 
         let mut state = self.lock();
@@ -480,7 +475,7 @@ impl Router {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         // The state is usable after a panic: a table is replaced only when it is complete.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -104,6 +104,9 @@ impl ErrorCode {
 /// The body of an answer that is not a success.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Display)]
 #[display("{message}")]
+// Generated clients use this name.
+#[schemars(rename = "ApiErrorWithErrorDetails")]
+#[non_exhaustive]
 pub struct ApiError {
     /// The HTTP status. Clients of the original system read it from the body.
     pub code: u16,
@@ -118,6 +121,9 @@ pub struct ApiError {
     /// Always null. Clients of the original system expect the key.
     #[serde(default)]
     pub data: (),
+    /// The message with a code, where programs need more than `error` to tell errors apart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coded_message: Option<Box<Reason>>,
 }
 
 /// An error may quote its input, and the path of a field has the client's keys.
@@ -133,6 +139,7 @@ impl ApiError {
             message: shorten(message.into(), MESSAGE_MAX_BYTES),
             field: None,
             data: (),
+            coded_message: None,
         }
     }
 
@@ -146,15 +153,6 @@ impl ApiError {
 }
 
 impl std::error::Error for ApiError {}
-
-/// The fields that [extend](crate::Extended) an [`ApiError`] since release 0.5.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct ErrorDetails {
-    /// The message with a code, where programs need more than `error` to tell errors apart.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub coded_message: Option<Reason>,
-}
 
 /// The parts of error messages that name something of the HTTP API. Other interfaces replace them by their own terms.
 pub mod term {

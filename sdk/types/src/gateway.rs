@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
 
 use derive_more::Deref;
 use schemars::JsonSchema;
@@ -16,7 +15,6 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::certificate::Fingerprint;
 use crate::latency::Latencies;
-use crate::places::Places;
 use crate::reason::{self, Reason};
 use crate::route::GroupName;
 use crate::step_report::StepReport;
@@ -93,9 +91,6 @@ pub struct NamespaceTraffic {
     /// named the version, or another node had failed before.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub undrawn: BTreeMap<String, VersionTraffic>,
-    /// Present during a rollout.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub step: Option<StepTraffic>,
 }
 
 impl NamespaceTraffic {
@@ -106,52 +101,6 @@ impl NamespaceTraffic {
     }
 }
 
-/// The requests since the present step of a rollout came into force.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct StepTraffic {
-    /// The id of the rollout.
-    pub rollout: Revision,
-    /// The step.
-    pub step: u8,
-    /// Seconds since then.
-    pub seconds: u32,
-    /// The requests to the new version that the split has given to it.
-    pub canary: VersionTraffic,
-    /// The same for the old version.
-    pub stable: VersionTraffic,
-    /// The users that got bad answers from the new version. Only if the split gives each user one version.
-    #[serde(default, skip_serializing_if = "BadUsers::is_empty")]
-    pub canary_users: BadUsers,
-    /// The same for the old version.
-    #[serde(default, skip_serializing_if = "BadUsers::is_empty")]
-    pub stable_users: BadUsers,
-    /// The gateway could not reach the registry, and has stopped the new version by itself because it failed.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_stopped: bool,
-}
-
-/// Users that got bad answers from a version.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct BadUsers {
-    /// They got none, an incomplete one, or one with a status of 500 or more.
-    pub failed: Places,
-    /// They got one too late, see [`VersionTraffic::late`].
-    #[serde(default, skip_serializing_if = "Places::is_empty")]
-    pub late: Places,
-    /// They got one with a status of 400 to 499.
-    pub refused: Places,
-}
-
-impl BadUsers {
-    /// Returns true if there are none.
-    pub fn is_empty(&self) -> bool {
-        self.failed.is_empty() && self.late.is_empty() && self.refused.is_empty()
-    }
-}
-
-/// Gateways of release 0.3 count a response that takes longer as [late](VersionTraffic::late). Later ones have no threshold.
-pub const LATE_AFTER: Duration = Duration::from_secs(5);
-
 /// The requests to the nodes of one version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VersionTraffic {
@@ -159,8 +108,8 @@ pub struct VersionTraffic {
     pub requests: u64,
     /// Requests without a complete response.
     pub failures: u64,
-    /// Requests whose client left before the response, or whose response body timed out; see also [`LATE_AFTER`]. They do not
-    /// count as failures or errors.
+    /// Requests whose client left before the response, or whose response body timed out. They do not count as
+    /// failures or errors.
     #[serde(default)]
     pub late: u64,
     /// Responses with a status of 500 or more.
@@ -233,13 +182,14 @@ pub enum GatewayStatus {
     /// Its reports have stopped, it is [cut off](Diagnostics::cut_off), or it follows
     /// [another cluster](Diagnostics::foreign_cluster). It may still route by its last revision.
     Silent,
-    /// It cannot report: its token has the role `read`, it is older than Kenger 0.2, or it polls `sync`. Its revision is
+    /// It cannot report: its token has the role `read`, or it polls `sync`. Its revision is
     /// the last revision that was sent to it.
     Unable,
 }
 
 /// A gateway or another reader of the routing data, as the answer of `gateway/list` has it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct Gateway {
     /// The gateway's name. For readers that cannot report, their address and program.
     pub name: GatewayName,
@@ -268,22 +218,26 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Returns whether it has reported a release before 0.4, which knows neither synthetic checks nor policies. Release 0.1
-    /// does not report, and the release is unknown until a gateway has reported to a new leader.
-    pub fn predates_0_4(&self) -> bool {
-        self.version
-            .as_ref()
-            .is_some_and(|release| release.starts_with("0.2.") || release.starts_with("0.3."))
-    }
-
-    /// Returns whether it has reported a release before 0.5, whose checks ignore required and forbidden texts.
-    pub fn predates_0_5(&self) -> bool {
-        self.predates_0_4() || self.version.as_ref().is_some_and(|release| release.starts_with("0.4."))
+    /// Returns a gateway that is up to date, serves all namespaces, and has reported no stats.
+    pub fn new(name: GatewayName, status: GatewayStatus, revision: Revision) -> Self {
+        Self {
+            name,
+            status,
+            revision,
+            lag: 0,
+            namespaces: BTreeMap::new(),
+            requests_per_second: None,
+            uptime_seconds: None,
+            version: None,
+            heard_ms_ago: 0,
+            nodes: Vec::new(),
+        }
     }
 }
 
 /// Answer of `gateway/wait`: whether every gateway routes by a revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct Propagation {
     /// The requested revision.
     pub revision: Revision,
@@ -295,8 +249,16 @@ pub struct Propagation {
     pub waiting_for: Vec<Delay>,
 }
 
+impl Propagation {
+    /// Returns the state of a wait, which is complete if it waits for no gateway.
+    pub fn new(revision: Revision, gateways: u64, waiting_for: Vec<Delay>) -> Self {
+        Self { revision, complete: waiting_for.is_empty(), gateways, waiting_for }
+    }
+}
+
 /// Answer of `node/drain`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
 pub struct DrainProgress {
     /// The node after the request.
     pub node: Node,
@@ -308,6 +270,13 @@ pub struct DrainProgress {
     pub waiting_for: Vec<Delay>,
 }
 
+impl DrainProgress {
+    /// Returns the progress of a node that is not drained yet.
+    pub fn new(node: Node, waiting_for: Vec<Delay>) -> Self {
+        Self { node, drained: false, last_node: false, waiting_for }
+    }
+}
+
 /// A gateway that has not applied a change yet, or that still uses a draining node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Delay {
@@ -317,7 +286,7 @@ pub struct Delay {
     pub reason: String,
 }
 
-/// Problems of a gateway, and what it observes in rollouts. Releases before 0.4 neither send nor read them.
+/// Problems of a gateway, and what it observes in rollouts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Diagnostics {
@@ -327,7 +296,7 @@ pub struct Diagnostics {
     /// At most [`Diagnostics::INEFFECTIVE_CHECKS_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ineffective_checks: Vec<IneffectiveCheck>,
-    /// The outcomes of requests in active rollouts. Only in reports; supersedes [`NamespaceTraffic::step`].
+    /// The outcomes of requests in active rollouts. Only in reports.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub rollouts: BTreeMap<NamespaceName, StepReport>,
     /// The current request rate of each namespace that has requests. `None`: the gateway does not measure it.
@@ -339,48 +308,47 @@ pub struct Diagnostics {
     /// The address of its admin API. The registry replaces a wildcard by the address that the report came from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admin: Option<SocketAddr>,
-    /// The problems in [`GatewayReport::nodes`] with their codes, by node id. Since release 0.5.
+    /// The problems in [`GatewayReport::nodes`] with their codes, by node id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub coded_problems: BTreeMap<NodeId, Reason>,
     /// The gateway is running, but members reject it for this reason, such as an expired token. Set by the registry, and
-    /// ignored in reports. Since release 0.5.
+    /// ignored in reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut_off: Option<Reason>,
     /// The gateway used to report, and has fallen silent without a last report. Set by the registry, and ignored in
-    /// reports. Since release 0.5.
+    /// reports.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub down: bool,
-    /// Nodes without heartbeats whose process has ended, as far as the gateway can tell. Only in reports, since release 0.5.
+    /// Nodes without heartbeats whose process has ended, as far as the gateway can tell. Only in reports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_nodes: Vec<NodeId>,
-    /// The namespaces that [`GatewayReport::more_draining`] applies to; all if empty. Only in reports, since release 0.5.
+    /// The namespaces that [`GatewayReport::more_draining`] applies to; all if empty. Only in reports.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub more_draining_in: BTreeSet<NamespaceName>,
     /// The namespaces of the gateway's token; all if empty. Set by the registry, and ignored in reports. Listed only
-    /// together with [`Diagnostics::ingress`], since release 0.5.
+    /// together with [`Diagnostics::ingress`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub scope: BTreeSet<NamespaceName>,
-    /// Describes paths that a completed rollout could not test, and that fail since. Since release 0.6.
+    /// Describes paths that a completed rollout could not test, and that fail since.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub regressions: BTreeMap<NamespaceName, Reason>,
-    /// Describes an address of a node's host name that fails while another one serves. Since release 0.7.
+    /// Describes an address of a node's host name that fails while another one serves.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub failing_addresses: BTreeMap<NamespaceName, Reason>,
-    /// The gateway's name servers, while they fail to resolve the host name of a node. Since release 0.8.
+    /// The gateway's name servers, while they fail to resolve the host name of a node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failing_name_servers: Vec<IpAddr>,
-    /// The address of a container's bridge, if an allow list has rejected a client behind it in the last 5 minutes. Since release 0.8.
+    /// The address of a container's bridge, if an allow list has rejected a client behind it in the last 5 minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejected_bridge: Option<IpAddr>,
-    /// A proxy that `trusted_proxies` does not list, if that has changed the fate of a request in the last 5 minutes. Since
-    /// release 0.9.
+    /// A proxy that `trusted_proxies` does not list, if that has changed the fate of a request in the last 5 minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub untrusted_proxy: Option<IpAddr>,
-    /// That address belongs to a container's bridge, so any visitor may have posed as the proxy. Since release 0.10.
+    /// That address belongs to a container's bridge, so any visitor may have posed as the proxy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub untrusted_proxy_is_bridge: bool,
     /// The draining nodes that get no new requests, and have only streams in flight: tunnels such as WebSockets, and responses
-    /// such as event streams that may never end. Since release 0.9.
+    /// such as event streams that may never end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub streaming_nodes: Vec<NodeId>,
 }
@@ -389,7 +357,7 @@ impl Diagnostics {
     /// Maximum number of ineffective checks in one report.
     pub const INEFFECTIVE_CHECKS_MAX: usize = 50;
 
-    /// Returns the problem of one of the gateway's nodes, whatever the gateway's release.
+    /// Returns the problem of one of the gateway's nodes.
     pub fn problem(&self, node: &NodeUse) -> Option<Reason> {
         Some(reason::legacy::resolve(node.problem.as_ref()?, self.coded_problems.get(&node.id)))
     }
@@ -412,7 +380,7 @@ pub struct Ingress {
     pub http: bool,
     /// It has an `--https` listener.
     pub https: bool,
-    /// It has an `--https` listener, and trusts no proxy that could have the certificates instead. Since release 0.8.
+    /// It has an `--https` listener, and trusts no proxy that could have the certificates instead.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_certificates: bool,
     /// The number of certificates whose key it has.
@@ -509,7 +477,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for WithDiagnostics<T> {
 pub struct GatewayForget {
     /// The name in `gateway/list`.
     pub gateway: GatewayName,
-    /// Also removes running processes that [members reject](Diagnostics::cut_off). Since release 0.5.
+    /// Also removes running processes that [members reject](Diagnostics::cut_off).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
 }

@@ -12,14 +12,8 @@ const SAME_REPORT: Duration = Duration::from_millis(50);
 /// Returns the current request rate of a namespace on all gateways that report.
 pub fn requests_per_second(gateways: &[WithDiagnostics<Gateway>], ns: &NamespaceName) -> f64 {
     let rate = |gateway: &WithDiagnostics<Gateway>| {
-        let requests = gateway.namespaces.get(ns)?.requests();
-        if let Some(rates) = &gateway.diagnostics.requests_per_minute {
-            return Some(*rates.get(ns)? as f64 / 60.0);
-        }
-
-        // Release 0.3 has one rate for the whole gateway.
-        let total: f64 = gateway.namespaces.values().map(|traffic| traffic.requests() as f64).sum();
-        Some(gateway.requests_per_second? * requests as f64 / total.max(1.0))
+        let rates = gateway.diagnostics.requests_per_minute.as_ref()?;
+        Some(*rates.get(ns)? as f64 / 60.0)
     };
     let reporting = gateways.iter().filter(|gateway| gateway.status == GatewayStatus::Reporting);
     // The `sum` of no floats is -0.0.
@@ -112,13 +106,13 @@ impl Report {
 impl LastReports {
     /// Takes the present list of gateways. `now` is the time since any fixed moment. Returns the rates between the last two
     /// reports of each gateway.
-    pub fn update(&mut self, gateways: &[Gateway], now: Duration) -> Rates {
+    pub fn update<'a>(&mut self, gateways: impl IntoIterator<Item = &'a Gateway>, now: Duration) -> Rates {
         let mut reports = BTreeMap::new();
         // A new leader knows the gateways before their first report.
         let has_reported = |gateway: &&Gateway| {
             gateway.status == GatewayStatus::Reporting && gateway.uptime_seconds.is_some()
         };
-        for gateway in gateways.iter().filter(has_reported) {
+        for gateway in gateways.into_iter().filter(has_reported) {
             let mut report = Report::new(gateway, now);
             // A gateway that was restarted counts from 0 again.
             if let Some(before) = self.0.remove(&gateway.name).filter(|before| before.uptime <= report.uptime)

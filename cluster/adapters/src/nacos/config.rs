@@ -1,7 +1,6 @@
 //! Nacos's configurations as text entries of the configuration store, with the key `nacos/TENANT/GROUP/DATA_ID`.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 
 use kenger_api::adapter::{Freshness, Principal, Result, View};
 use kenger_cluster::state::ConfigRecord;
@@ -10,6 +9,7 @@ use kenger_types::config::ValueType;
 use kenger_types::limits::CONFIG_MAX_ENTRIES;
 use kenger_types::{ApiError, ConfigId, ConfigKey, Description, ErrorCode, Revision};
 use md5::{Digest, Md5};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -178,7 +178,7 @@ impl Hashes {
     }
 
     fn of(&self, record: &ConfigRecord) -> String {
-        let mut hashes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hashes = self.0.lock();
         if let Some((_, md5)) =
             hashes.get(&record.id).filter(|(revision, _)| *revision == record.mod_revision)
         {

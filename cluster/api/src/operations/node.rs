@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use kenger_cluster::state::{
     AddressClaim, Command, Declared, NamespaceKey, NodePatch, NodeRecord, NodeSpec, Output, Rejection,
-    Schema, State as Registry,
+    State as Registry,
 };
 use kenger_cluster::{Committed, Condition, Draining, FeedFilter, Member};
 use kenger_types::api::{
@@ -17,11 +17,10 @@ use kenger_types::api::{
 use kenger_types::gateway::DrainProgress;
 use kenger_types::log::THROTTLED;
 use kenger_types::{
-    Extended, Host, Metadata, NamespaceName, Node, NodeExtension, NodeId, NodeStatus, Revision, Timestamp,
-    Weight, parse,
+    Host, Metadata, NamespaceName, Node, NodeId, NodeStatus, Revision, Timestamp, Weight, parse,
 };
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::versions::Versions;
@@ -31,7 +30,14 @@ use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
 
-type NodeView = Extended<Node, NodeExtension>;
+/// A node with the fields that the feed lacks.
+#[derive(Serialize, JsonSchema)]
+// Generated clients use this name.
+#[schemars(rename = "NodeWithNodeExtension", description = "")]
+pub(crate) struct NodeView {
+    #[serde(flatten)]
+    pub(crate) node: Node,
+}
 
 const STATIC_WITH_TTL: &str = "must not be set for a static node, which never expires";
 /// A stale read does without the times of heartbeats unless the leader reports them this quickly.
@@ -70,14 +76,17 @@ pub(crate) async fn list(
         let nodes = select(&state, &filter, query.status, query.version.as_deref());
         List::new(nodes.into_iter().map(move |node| {
             let mut view = view(&state, &node);
-            view.inner.last_heartbeat = last_heartbeat(&member, &node, last_heard.get(&node.id).copied());
+            view.node.last_heartbeat = last_heartbeat(&member, &node, last_heard.get(&node.id).copied());
             view
         }))
     }))
 }
 
-fn view(state: &Registry, node: &NodeRecord) -> NodeView {
-    Extended { inner: Node { held: state.is_held(node), ..node.view() }, extension: node.extension() }
+fn view(state: &Registry, record: &NodeRecord) -> NodeView {
+    let mut node = state.node_view(record);
+    node.is_static = record.is_static;
+    node.not_serving = record.declared.is_not_serving;
+    NodeView { node }
 }
 
 fn select(
@@ -222,17 +231,12 @@ async fn put(
     let create_namespace = config.auto_create_namespace;
     let NodeRegister { ns, host, port, weight, health_path, metadata, ttl_seconds, zone, if_revision } =
         request;
-    // Members of release 0.1 could not read a command with a zone.
-    let zone = match zone {
-        Some(zone) if api.member().supports(Schema::V2).await => Some(zone),
-        _ => None,
-    };
     // A request that expects an existing node brings no first version, and must leave no trace if it fails.
     let may_be_first = if_revision.is_none_or(|revision| revision == Revision(0));
     let first = metadata.version().unwrap_or_default().parse().ok().filter(|_| may_be_first);
     api.member().hold_new_versions(&ns, first).await?;
 
-    let claim = address_claim(api, caller, &host).await?;
+    let claim = address_claim(caller, &host);
     let key = NodeAddress { ns, host, port };
     let if_revision = end_canary_weight(api, caller, &key, &metadata, weight, if_revision).await?;
     let node = NodeSpec { weight, health_path, metadata, ttl_seconds, zone, is_static, declared, claim };
@@ -250,20 +254,11 @@ async fn put(
     changed(api, &committed)
 }
 
-async fn address_claim(api: &Api, caller: &Caller, host: &Host) -> Result<AddressClaim> {
+fn address_claim(caller: &Caller, host: &Host) -> AddressClaim {
     if !caller.is_scoped() {
-        return Ok(AddressClaim::Trusted);
+        return AddressClaim::Trusted;
     }
-    // The cluster may have a newer schema than this member has applied.
-    if !api.member().supports(Schema::V5).await {
-        api.prepare_read(false).await?;
-    }
-
-    // Members of release 0.4 could not read another claim.
-    if api.member().state().schema() < Schema::V5 {
-        return Ok(AddressClaim::Trusted);
-    }
-    Ok(limited_claim(caller.address().map(|address| address.ip()), host))
+    limited_claim(caller.address().map(|address| address.ip()), host)
 }
 
 /// Every machine has the loopback addresses, so they prove nothing.
@@ -311,12 +306,9 @@ pub(crate) async fn drain(
             progress = gateway::until_met(api, condition, wait) => progress,
         };
     }
-    let progress = DrainProgress {
-        node: node.view(),
-        drained: draining && waiting_for.is_empty(),
-        last_node: is_last(),
-        waiting_for,
-    };
+    let mut progress = DrainProgress::new(node.view(), waiting_for);
+    progress.drained = draining && progress.waiting_for.is_empty();
+    progress.last_node = is_last();
     Ok(At::new(committed.revision, progress))
 }
 

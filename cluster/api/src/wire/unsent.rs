@@ -3,11 +3,12 @@
 //! Rejecting new requests would let stalled readers lock out all others. So those that have stalled longest are disconnected.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use axum::body::Bytes;
 use kenger_cluster::connections::Activity;
 use kenger_types::log::THROTTLED;
+use parking_lot::{Mutex, MutexGuard};
 
 /// A single response may be larger.
 pub(crate) const UNSENT_MAX_BYTES: usize = 256 << 20;
@@ -56,7 +57,7 @@ impl Unsent {
     }
 
     fn held(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock()
     }
 }
 

@@ -7,7 +7,7 @@ use kenger_types::api::path;
 use kenger_types::gateway::{
     ForgetOutcome, Gateway, GatewayForget, GatewayReport, Propagation, WithDiagnostics,
 };
-use kenger_types::{ErrorCode, Host, NamespaceName, Port, Revision, Wait, Weight};
+use kenger_types::{Host, NamespaceName, Port, Revision, Wait, Weight};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
@@ -48,11 +48,11 @@ pub struct GatewayFeed {
 }
 
 impl Client {
-    /// Lists the gateways that the registry knows.
+    /// Lists the gateways that the registry knows, with their problems.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn gateways(&self) -> Result<Vec<Gateway>, Error> {
+    pub async fn gateways(&self) -> Result<Vec<WithDiagnostics<Gateway>>, Error> {
         Ok(self.call(&Call::get(path::GATEWAY_LIST)).await?.data)
     }
 
@@ -60,22 +60,14 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn refreshed_gateways(&self) -> Result<Vec<Gateway>, Error> {
+    pub async fn refreshed_gateways(&self) -> Result<Vec<WithDiagnostics<Gateway>>, Error> {
         Ok(self.call(&Call::get(path::GATEWAY_LIST).query("refresh", Some(true))).await?.data)
-    }
-
-    /// As [`Client::gateways`], with the problems of each gateway.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn gateways_with_diagnostics(&self) -> Result<Vec<WithDiagnostics<Gateway>>, Error> {
-        Ok(self.call(&Call::get(path::GATEWAY_LIST)).await?.data)
     }
 
     /// Removes a dead gateway, so that waits and drains no longer depend on it. Idempotent.
     ///
     /// # Errors
-    /// See [`Error`]. The code is `conflict` if the gateway is running, or if the leader is older than release 0.4.
+    /// See [`Error`]. The code is `conflict` if the gateway is running.
     pub async fn forget_gateway(&self, body: &GatewayForget) -> Result<ForgetOutcome, Error> {
         let call = Call::post(path::GATEWAY_FORGET, body, Repeat::Idempotent)?;
         Ok(self.call(&call.wait(FORGET_WAIT)).await?.data)
@@ -97,7 +89,7 @@ impl Client {
     }
 
     /// As [`Client::wait_for_gateways`], after a change of a route to `ns`. Only gateways count whose token is valid for
-    /// `ns`, or without it for all namespaces. With members before release 0.5, all gateways count.
+    /// `ns`, or without it for all namespaces.
     ///
     /// # Errors
     /// See [`Client::wait_for_gateways`].
@@ -109,30 +101,14 @@ impl Client {
     ) -> Result<Propagation, Error> {
         let call = Call::get(path::GATEWAY_WAIT).query("revision", revision).query("ns", ns);
         let call = call.query("routes", Some(true)).query("wait", Some(wait)).wait(wait.get());
-        match self.call::<Propagation>(&call).await {
-            Err(error) if error.code() == Some(ErrorCode::InvalidArgument) => {
-                self.wait_for_gateways(revision, None, wait).await
-            }
-            result => Ok(result?.data),
-        }
+        Ok(self.call(&call).await?.data)
     }
 
     /// Reports as a gateway. Idempotent.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn report_gateway(&self, report: &GatewayReport) -> Result<(), Error> {
-        self.report_gateway_with_diagnostics(&report.clone().into()).await
-    }
-
-    /// As [`Client::report_gateway`], with the problems that the gateway has found.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn report_gateway_with_diagnostics(
-        &self,
-        report: &WithDiagnostics<GatewayReport>,
-    ) -> Result<(), Error> {
+    pub async fn report_gateway(&self, report: &WithDiagnostics<GatewayReport>) -> Result<(), Error> {
         let call = Call::post(path::GATEWAY_REPORT, report, Repeat::Idempotent)?;
         self.call::<IgnoredAny>(&call).await.map(drop)
     }

@@ -8,12 +8,10 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use axum::response::Response;
 use kenger_cluster::{FeedFilter, Reader};
 use kenger_types::api::header;
-use kenger_types::feed::{
-    BookmarkEvent, BookmarkExtension, ChangeEvent, FeedExtension, LeaderEvent, SnapshotEvent,
-};
+use kenger_types::feed::{BookmarkEvent, ChangeEvent, LeaderEvent, SnapshotEvent};
 use kenger_types::limits::FILTER_MAX_KINDS;
 use kenger_types::resource::KindName;
-use kenger_types::{ClusterId, ErrorCode, Extended, Revision};
+use kenger_types::{ClusterId, ErrorCode, Revision};
 use percent_encoding::percent_decode;
 
 use crate::access::{Caller, reader};
@@ -38,9 +36,9 @@ impl Reply for Feed {
 
     fn describe(description: &mut Description<'_>) {
         description.opaque_response("text/event-stream", "Server-sent events with JSON data:");
-        description.event::<Extended<SnapshotEvent, FeedExtension>>("snapshot");
-        description.event::<Extended<ChangeEvent, FeedExtension>>("change");
-        description.event::<Extended<BookmarkEvent, BookmarkExtension>>("bookmark");
+        description.event::<SnapshotEvent>("snapshot");
+        description.event::<ChangeEvent>("change");
+        description.event::<BookmarkEvent>("bookmark");
         description.event::<LeaderEvent>("leader");
 
         description.request_header::<Revision>(LAST_EVENT_ID.as_str(), "Takes precedence over `since`.");
@@ -64,7 +62,6 @@ pub(crate) async fn watch(
         rejection::note_reader(api, &request.client, (&request.uri, &request.headers), Some(caller), error);
     })?;
     let filter = filter.with_kinds(resource_kinds(&request.headers)?).with_secrets(caller.route_secrets());
-    let filter = if reader::knows_splits(&request.headers) { filter } else { filter.with_folded_splits() };
     open(api.clone(), Caller::clone(caller), request, filter).await.map(Feed)
 }
 
@@ -113,8 +110,8 @@ async fn open(
     // The revision of another cluster is meaningless here. If this cluster has replaced it, the subscriber gets a snapshot.
     // Otherwise it gets a bookmark with the id of this cluster and gives up, so that its attempts do not cost a snapshot each.
     let after = if other_cluster.is_some() { foreign_cluster.map(|_| state.revision()) } else { after };
-    let gateway = reader::gateway(&client, &headers, &caller, &filter)
-        .map(|gateway| Reader { foreign_cluster, ..gateway });
+    let gateway =
+        reader::gateway(&headers, &caller, &filter).map(|gateway| Reader { foreign_cluster, ..gateway });
     let subscription = api.member().subscribe(after, filter);
     // Until the stream ends, it counts against the caller's limit, and its connection counts as in use.
     let held = (place, client.activity.in_use());
