@@ -55,12 +55,22 @@ def old_machine(lab, monkeypatch, release):
     return machine
 
 
+def upgrade_stopped_member(machine):
+    """Takes the steps that the package prints over a release before 0.12."""
+    machine.copy(os.environ["KENGER_TEST_DEB"], "/var/tmp/new.deb")
+    assert "systemctl stop kenger-member" in machine.sh("dpkg --install /var/tmp/new.deb 2>&1", code=1)
+
+    machine.sh("systemctl stop kenger-member")
+    machine.install()
+    machine.sh("systemctl start kenger-member")
+
+
 def test_links_and_stops_of_release_0_10(lab, monkeypatch):
     """That release leaves the link in the command, where later ones put its target."""
     machine = old_machine(lab, monkeypatch, RELEASE_0_10)
     deploy_link(machine, "v1", THROUGH_THE_LINK)
     deploy_link(machine, "v2")
-    machine.install()
+    upgrade_stopped_member(machine)
     deploy_link(machine, "v3", mode="crashes", code=76)
     machine.reboot()
     runs_the_files_of(machine, "v2")
@@ -77,7 +87,7 @@ def test_links_and_stops_of_release_0_10(lab, monkeypatch):
     machine.sh("kenger app stop shop")
 
     switch_link(machine, "rejected")
-    machine.install()
+    upgrade_stopped_member(machine)
     output = machine.sh("kenger app set shop --unset SUFFIX")
     assert "stays stopped" in output
     assert "point the link to /srv/shop/v5" in output
@@ -97,7 +107,7 @@ def test_a_program_that_a_release_has_resolved(lab: Lab, monkeypatch: pytest.Mon
     machine.sh(WITH_RUNTIME.replace("--dir", f"-e UPLOADS={CURRENT}/storage --dir"))
     deploy_link(machine, "v2")
 
-    machine.install()
+    upgrade_stopped_member(machine)
     install_launcher(machine, "/opt/22", "/opt/runtime")
     machine.sh("kenger app restart shop")
     assert (lab.get(machine), values(machine, "UPLOADS")) == ("v2-20", ["/srv/shop/shared"])
