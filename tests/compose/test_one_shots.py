@@ -16,7 +16,6 @@ from parts import (
     with_init,
     with_needed_init,
 )
-from stack import docker
 
 
 @pytest.mark.parametrize(
