@@ -153,7 +153,7 @@ fn check_stop_first(
         return Ok(());
     }
 
-    // Another machine has rolled it back, or release 0.8.
+    // Another machine has rolled it back, or its record does not say so.
     let namespace = &snapshot.namespace;
     let is_undone_elsewhere = namespace.follows_rollback
         && !namespace.shares.contains(version)

@@ -87,7 +87,7 @@ pub(super) enum Goal {
 pub(super) enum Origin {
     UnfinishedRelease,
     LastRelease,
-    /// A release of 0.7 or on another machine has left no record, but these old containers.
+    /// The release has left no record, as on another machine, but these old containers.
     Containers(Vec<String>),
 }
 

@@ -118,7 +118,6 @@ async fn drain_node(client: &Client, node: &Node, limit: Duration, streams: Stre
     Ok(())
 }
 
-/// Gateways before release 0.9 do not tell streams apart.
 async fn has_only_streams(client: &Client, progress: &DrainProgress) -> Result<bool> {
     client.refreshed_gateways().await?;
     let mut gateways = client.gateways().await?;
