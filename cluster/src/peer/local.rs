@@ -100,7 +100,7 @@ impl LocalMember {
     }
 
     /// Returns the id of the process that answers at an address. Each start of a member has its own random
-    /// id. `None` if nothing answers.
+    /// id. `None` if nothing responds.
     pub(super) async fn start_at(&self, to: &PeerAddress) -> Option<StartId> {
         let ask = async {
             let (mut reader, _writer, _) = self.connect(to, Purpose::Probe).await?;

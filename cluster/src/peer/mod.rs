@@ -10,7 +10,7 @@
 //!
 //! Modules import each other in one direction: `frame`, `identity`, `raft_message` ← `handshake`, `starts` ← `vitals` ← `gate`,
 //! `message`, `introduction` ← `transport`, `window` ← `progress` ← `connection`, `local`, `addresses`, `join` ← `release` ← `peers`
-//! (calls other members), `server` (answers them).
+//! (calls other members), `server` (responds to them).
 //!
 //! Imported by `raft`, `leader`, `membership`, `lease` and `member`.
 

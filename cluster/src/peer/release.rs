@@ -21,7 +21,7 @@ use crate::codec::Kind;
 /// The major and minor number of the oldest release that can share a cluster with this one.
 const OLDEST_PEER: (u64, u64) = (0, 12);
 
-/// Timeout of the question, with its connection. Leaves the connection that waits for it enough of its own timeout.
+/// Timeout of the status request, including its connection. It is shorter than that of the connection that waits for it.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the major and minor number of a release.

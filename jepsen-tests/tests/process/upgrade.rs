@@ -1,4 +1,4 @@
-//! A cluster is upgraded to this release and loses nothing: member by member from the latest release, and otherwise all at once.
+//! A cluster is upgraded to this release and loses nothing: member by member from the latest release, and otherwise after stopping all.
 
 use std::fs;
 use std::time::Duration;

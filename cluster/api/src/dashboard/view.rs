@@ -200,7 +200,7 @@ impl Page<'_> {
                 is_static: node.is_static,
                 is_not_serving: node.declared.is_not_serving,
                 in_flight: found.map(|it| it.in_flight).or(are_complete.then_some(0)),
-                // Only for the nodes that are shown: a text without its code must be parsed.
+                // Only for the nodes that are shown: a message without its code must be parsed.
                 problem: found.and_then(|it| {
                     let (diagnostics, first) = it.problems.first()?;
                     Some((diagnostics.problem(first)?, it.problems.len()))
