@@ -4,6 +4,7 @@ import json
 import re
 import shutil
 import subprocess
+import uuid
 from contextlib import closing
 from urllib.parse import urlencode
 
@@ -169,6 +170,12 @@ def test_three_members_with_unequal_logs_open_whole(recording, missing, tmp_path
     recorded = expected_content(recording)
     expected = recorded["content"]
 
+    def create_token(cluster):
+        # An attempt whose outcome is unknown may have taken its name.
+        name = f"after-the-upgrade-{uuid.uuid4().hex}"
+        cluster.token(name, "read")
+        return name
+
     def assert_members_agree(cluster):
         outcomes = set()
         for index in cluster.members:
@@ -186,14 +193,14 @@ def test_three_members_with_unequal_logs_open_whole(recording, missing, tmp_path
 
         # A token needs the CA, which the oldest formats lack.
         eventually(lambda: cluster.call("upstream/namespace/list"))
-        eventually(lambda: cluster.token("after-the-upgrade", "read"))
+        token_name = eventually(lambda: create_token(cluster))
         is_applied = assert_members_agree(cluster)
         assert not (is_applied and missing == "leader")
 
         cluster.start()
         assert assert_members_agree(cluster) == is_applied
         for index in cluster.members:
-            assert "after-the-upgrade" in json.dumps(cluster.read(index, "token/list"))
+            assert token_name in json.dumps(cluster.read(index, "token/list"))
 
 
 @recordings("*.backup")
