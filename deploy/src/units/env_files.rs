@@ -61,7 +61,7 @@ pub(super) enum Scope {
 pub(super) struct Reading {
     /// In the order in which they override each other.
     pub(super) lines: Vec<Line>,
-    /// The variables whose lines were deleted.
+    /// The variables that had their values from lines that were deleted. A value from elsewhere outlives the line.
     pub(super) deleted: BTreeSet<String>,
     /// The variables that had their values from these files.
     pub(super) supplied: BTreeSet<String>,
@@ -112,15 +112,12 @@ impl EnvFiles {
             let Some(lines) = lines else { continue };
 
             reading.supplied.append(&mut record.supplied);
-            let digests = lines.iter().map(|line| (line.name.clone(), digest(line))).collect();
-            let before = std::mem::replace(&mut record.digests, digests);
-            reading.deleted.extend(before.into_keys().filter(|_| scope == Scope::All));
+            record.digests = lines.iter().map(|line| (line.name.clone(), digest(line))).collect();
         }
 
         let read = || sources.iter().filter_map(|source| Some((&source.record, source.lines.as_ref()?)));
         let now: BTreeMap<_, _> = read().flat_map(|(record, _)| record.digests.clone()).collect();
-        reading.deleted.extend(reading.supplied.clone());
-        reading.deleted.retain(|name| !now.contains_key(name));
+        reading.deleted = reading.supplied.iter().filter(|name| !now.contains_key(*name)).cloned().collect();
         for (record, lines) in read() {
             reading.lines.extend(lines.iter().map(|variable| Line {
                 variable: variable.clone(),
@@ -174,9 +171,10 @@ impl EnvFiles {
             let known = sources.iter().position(|other| is_lasting && other.record.is_same(&record));
             if let Some(index) = known {
                 let EnvFile { digests, supplied, .. } = sources.remove(index).record;
-                if is_stream && lines.is_empty() && !digests.is_empty() {
+                if is_stream && lines.is_empty() && !supplied.is_empty() {
                     return Err(CommandError::Usage(format!(
-                        "--env-file {} is empty, so the command that writes it may have failed; to remove its variables, use --unset",
+                        "--env-file {} is empty, so the command that writes it may have failed; to remove its variables, replace the flag \
+                         by --unset",
                         given.display()
                     )));
                 }
@@ -194,7 +192,9 @@ impl EnvFiles {
 
         let mut unowned = applied.clone();
         for Source { record, lines, .. } in sources.iter_mut().rev() {
-            record.supplied.retain(|name| !applied.contains(name) && !reading.deleted.contains(name));
+            record.supplied.retain(|name| !applied.contains(name));
+            // If a file that was not read has such a line too, it is new the next time.
+            record.digests.retain(|name, _| !reading.deleted.contains(name));
             let own = lines.iter().flatten().filter(|line| unowned.remove(&line.name));
             record.supplied.extend(own.map(|line| line.name.clone()));
         }

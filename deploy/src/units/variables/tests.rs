@@ -48,7 +48,8 @@ fn a_new_version_applies_the_lines_that_have_changed() {
         ("a: KEY=2 NEW=1", "KEY=2 NEW=1"),
         ("set -e KEY=own -e OTHER=1; a: KEY=2 DEBUG=1", "DEBUG=1 KEY=2 OTHER=1"),
         ("set -e KEY=own; a: KEY=1 DEBUG=0", "DEBUG=0 KEY=own"),
-        ("set -e DEBUG=own; a: KEY=1", "KEY=1"),
+        ("set -e DEBUG=own; a: KEY=1", "DEBUG=own KEY=1"),
+        ("a: KEY=1; set -e DEBUG=own", "DEBUG=own KEY=1"),
         ("set --unset DEBUG; a: KEY=2 DEBUG=1", "KEY=2"),
         ("set --unset DEBUG; a: KEY=1 DEBUG=2", "DEBUG=2 KEY=1"),
         ("set -e KEY=own; a: #note DEBUG='1' KEY=\"1\"", "DEBUG=1 KEY=own"),
@@ -76,6 +77,7 @@ fn a_descriptor_is_the_same_file_for_each_deployment_that_names_it() {
     for (steps, expected) in [
         ("a: KEY=2; deploy --env-file FD", "KEY=2"),
         ("set -e KEY=own; a: KEY=1; deploy --env-file FD", "KEY=own"),
+        ("deploy --unset KEY --unset DEBUG; a: #none; deploy --env-file FD", ""),
         ("a: KEY=2; deploy", "DEBUG=1 KEY=1"),
         ("a: OTHER=1; set --env-file FD", "DEBUG=1 KEY=1 OTHER=1"),
         ("a: OTHER=1; set --env-file FD; a: KEY=2; deploy --env-file FD", "KEY=2 OTHER=1"),
@@ -93,6 +95,19 @@ fn neither_an_omitted_nor_an_empty_descriptor_removes_variables() {
     run("a: MODE=1; b: KEY=1; deploy --env-file FD/a --env-file FD/b").unwrap();
     assert_eq!(run("a: KEY=2; deploy --env-file FD/a").unwrap(), "KEY=2 MODE=1");
     assert!(matches!(run("a: #none; deploy --env-file FD/a"), Err(CommandError::Usage(_))));
+}
+
+#[test]
+fn a_deleted_line_leaves_the_value_of_a_source_that_is_not_read() {
+    for (steps, expected) in [
+        ("deploy --env-file @/a --env-file FD/b; a: MODE=1; deploy", "KEY=b MODE=1"),
+        ("deploy --env-file @/a --env-file @/b; a: MODE=1; rm b; deploy", "KEY=b MODE=1"),
+        ("deploy --env-file FD/b --env-file @/a; a: MODE=1; deploy", "MODE=1"),
+        ("deploy --env-file FD/b --env-file @/a; a: MODE=1; deploy; deploy --env-file FD/b", "KEY=b MODE=1"),
+    ] {
+        let steps = format!("a: KEY=a; b: KEY=b; {steps}");
+        assert_eq!(after(&steps.replace("FD", "/proc/self/root@")), expected, "{steps}");
+    }
 }
 
 #[test]
