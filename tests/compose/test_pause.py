@@ -58,6 +58,41 @@ def test_after_a_failed_job_only_a_rollback_starts_the_old_version(start):
     notes.expect("v1")
 
 
+def test_a_rollback_restores_built_jobs_and_those_with_anonymous_volumes(start):
+    def layout(web):
+        services = with_job(alone(None, build="."))(web)
+        del services["worker"], services["migrate"]["image"], web["environment"]["NEEDS_SCHEMA"]
+        migrate = services["migrate"] | {"build": "."}
+        return services | {"migrate": migrate, "init": migrate | {"command": "true", **ONE_SHOT}}
+
+    def volumes():
+        template = 'range .Mounts}}{{if eq .Destination "/data"}}{{.Name}}{{end}}{{end'
+        return [notes.inspect(template, service) for service in ["migrate", "init"]]
+
+    notes = start(layout)
+    before = volumes()
+    notes.edit("v2")
+    notes.release("--now")
+    notes.release("--rollback")
+    assert ([name_of(notes, service) for service in ["migrate", "init"]], volumes()) == (["v1", "v1"], before)
+
+    notes.compose("stop", "--timeout=1")
+    notes.compose("start")
+    notes.expect("v1")
+
+
+def test_the_release_after_a_pause_keeps_the_scale(start):
+    notes = start(with_job(with_database()))
+    notes.update_config["order"] = "stop-first"
+    notes.compose("up", "-d", "--scale", "web=2")
+    notes.edit("v2", "migration")
+    notes.release(code=75)
+
+    notes.edit("v3")
+    notes.release("--now")
+    assert len(notes.ids("web")) == 2
+
+
 def test_a_rollback_works_after_the_containers_of_a_pause_were_pruned(start):
     notes = start(with_job(with_database()))
     notes.edit("v2", "migration")

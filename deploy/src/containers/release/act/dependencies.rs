@@ -2,6 +2,7 @@
 //!
 //! The problem of each failure is a whole clause, such as `migrate exited with code 1`.
 
+use std::collections::BTreeSet;
 use std::slice;
 use std::time::Duration;
 
@@ -40,23 +41,29 @@ pub(super) async fn remove_ended_jobs(attempt: &Attempt<'_>, containers: &[Strin
     withdraw_jobs(attempt.service(), &jobs, attempt.target.as_ref()).await
 }
 
-/// Removes the containers of jobs. Those in the record return without running, because `docker compose start` does not start a service
-/// whose job has no container.
+/// Replaces the containers of jobs by those in the record, which do not run: `docker compose start` does not start a service whose job
+/// has no container. Removes the others, unless they hold volumes.
 pub(super) async fn withdraw_jobs(
     service: &Service<'_>,
     jobs: &[Container],
     record: Option<&Previous>,
 ) -> Result<()> {
-    service.apply("rm", jobs).await?;
-    for (name, old) in record.into_iter().flat_map(|record| &record.jobs) {
-        if jobs.iter().any(|job| job.service() == name)
+    for name in BTreeSet::from_iter(jobs.iter().map(Container::service)) {
+        if let Some(old) = record.and_then(|record| record.jobs.get(name))
             && service.host.has_image(&old.model()?.image).await?
-            && let Err(error) = old.take_over(&service.other(name)).await
         {
-            warn(&format!(
-                "{name} has no container until the next `docker compose up`: {}",
-                error.describe().0
-            ));
+            match old.take_over(&service.other(name)).await {
+                Ok(()) => continue,
+                Err(error) => warn(&format!("{name} does not get its old container: {}", error.describe().0)),
+            }
+        }
+
+        let own = Vec::from_iter(jobs.iter().filter(|job| job.service() == name).cloned());
+        match own.iter().any(|job| service.holds_volume(job)) {
+            true => warn(&format!(
+                "{name} holds a volume, so it stays, and `docker compose restart` would run it"
+            )),
+            false => service.apply("rm", &own).await?,
         }
     }
     Ok(())

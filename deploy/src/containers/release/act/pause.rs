@@ -52,7 +52,7 @@ pub(super) async fn after_failure(attempt: &mut Attempt<'_>) -> Result<Option<Pa
     Ok(None)
 }
 
-/// Precedes the start of a job or companion, and the wait for the version. A kill or a reboot must then leave the project as a pause
+/// Precedes the start of any other service, and the wait for the version. A kill or a reboot must then leave the project as a pause
 /// does. This cannot wait until a job runs: the engine fills each empty volume of a container that it creates.
 pub(super) async fn prepare(attempt: &mut Attempt<'_>) {
     let Plan { reaction, change, .. } = attempt.plan;
@@ -77,8 +77,7 @@ pub(super) async fn withdraw_unstarted_jobs(attempt: &Attempt<'_>, previous: &Pr
     let mut jobs = attempt.service().containers_of_project().await?;
     jobs.retain(|job| {
         let is_created = job.is_replica() && !job.has_started() && !job.is_in(&attempt.seen.containers);
-        let has_volumes = attempt.service().project.anonymous_volumes(job).next().is_some();
-        is_created && runs_once(attempt.plan, job.service()) && !has_volumes
+        is_created && runs_once(attempt.plan, job.service())
     });
     dependencies::withdraw_jobs(attempt.service(), &jobs, Some(previous)).await
 }

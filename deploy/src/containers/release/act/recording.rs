@@ -113,7 +113,11 @@ async fn describe_way_back(
     let service = attempt.service();
     let order = plan.change.order;
     let lasting = plan.companions.lasting();
-    let jobs = plan.parts.iter().filter(|(_, part)| part.changes && part.role == Role::Job);
+    // The way back only removes a one-shot's container, unless that would orphan a volume.
+    let holds_volume = |name: &str| seen.of_service(name).iter().any(|own| service.holds_volume(own));
+    let jobs = plan.parts.iter().filter(|(name, part)| {
+        part.changes && (part.role == Role::Job || (part.role == Role::OneShot && holds_volume(name)))
+    });
     let jobs = Vec::from_iter(jobs.map(|(name, _)| name).filter(|_| !attempt.is_rollback()));
     let all = Vec::from_iter(
         lasting
@@ -142,7 +146,7 @@ async fn describe_way_back(
                 return Ok(None);
             };
             for name in jobs {
-                let record = recorder.record_job(&service.other(name), &containers[0], version).await?;
+                let record = recorder.record_job(service, name, &containers[0], &previous).await?;
                 previous.jobs.extend(record.map(|record| (name.clone(), record)));
             }
             let (findings, traffic) = match overtaken.filter(|overtaken| overtaken.findings.is_some()) {
@@ -219,6 +223,13 @@ struct Recorder<'a> {
 }
 
 impl Recorder<'_> {
+    fn descriptions(&self, containers: &[Container]) -> Vec<Value> {
+        let is_own = |inspected: &&Value| {
+            containers.iter().any(|container| inspected["Id"].as_str().map(short_id) == Some(container.id()))
+        };
+        self.inspected.iter().filter(is_own).cloned().collect()
+    }
+
     /// Returns `None` after a warning.
     async fn record(
         &mut self,
@@ -226,10 +237,7 @@ impl Recorder<'_> {
         containers: &[Container],
         version: ServiceVersion,
     ) -> Option<Previous> {
-        let is_own = |inspected: &&Value| {
-            containers.iter().any(|container| inspected["Id"].as_str().map(short_id) == Some(container.id()))
-        };
-        let replicas = Vec::from_iter(self.inspected.iter().filter(is_own).cloned());
+        let replicas = self.descriptions(containers);
         // After an overlap, the old containers still exist when the release fails.
         let needs_own_files = self.order == Order::StopFirst && service.copied_file().is_some();
         let image = match replicas.is_empty() {
@@ -263,23 +271,31 @@ impl Recorder<'_> {
         Ok(record)
     }
 
-    /// Returns `None` unless the job has the code of the `server`. It may be that of a release that has failed.
+    /// A job with the service's code gets the image in the `record` of its `server`, because a build may have dropped its own. Returns
+    /// `None` if its image is known to differ: it may be that of a release that has failed.
     async fn record_job(
-        &mut self,
-        job: &Service<'_>,
+        &self,
+        service: &Service<'_>,
+        name: &str,
         server: &Container,
-        version: &ServiceVersion,
+        record: &Previous,
     ) -> Result<Option<Previous>> {
-        let containers = self.seen.of_service(job.name);
-        let Some(first) = containers.first().filter(|_| job.copied_file().is_none()) else { return Ok(None) };
-        if first.image != server.image {
+        let containers = self.seen.of_service(name);
+        let replicas = self.descriptions(&containers);
+        if replicas.is_empty() || service.other(name).copied_file().is_some() {
+            return Ok(None);
+        }
+
+        let mut image = containers[0].image.clone();
+        if service.project.share_code(name, service.name) {
             // Compose builds an image for each service.
-            let images = job.host.images(&[first.image.clone(), server.image.clone()].into()).await?;
-            if !matches!(&images[..], [one, other] if one.root_fs.layers == other.root_fs.layers) {
+            let images = service.host.images(&[image, server.image.clone()].into()).await?;
+            if matches!(&images[..], [one, other] if one.root_fs.layers != other.root_fs.layers) {
                 return Ok(None);
             }
+            image = record.model()?.image;
         }
-        Ok(self.record(job, &containers, version.clone()).await)
+        Ok(Some(Previous::new(replicas, &image, record.version.clone())))
     }
 
     /// Returns the id of an image from which the container can be created again.

@@ -153,7 +153,10 @@ async fn perform(attempt: &mut Attempt<'_>, step: &Step) -> Result<Option<Failur
             attempt.has_run_hooks = true;
             return hooks::pre_start(service, attempt.new.first().unwrap_or(&attempt.model)).await;
         }
-        Step::StartOneShots(names) => one_shots::start(attempt, names).await?,
+        Step::StartOneShots(names) => {
+            pause::prepare(attempt).await;
+            one_shots::start(attempt, names).await?;
+        }
         Step::AwaitOneShots(names) => one_shots::await_before_canary(attempt, names).await?,
 
         Step::ShieldCanary => canary::shield(attempt).await?,

@@ -26,8 +26,10 @@ pub(super) fn plan(situation: &Situation<'_>) -> Result<Plan> {
     let Situation { request, snapshot, definition, .. } = situation;
     let template = &snapshot.sample.template;
     let version = template.version.clone().map_or_else(|| PENDING_VERSION.parse(), Ok)?;
-    let running = situation.running_replicas().filter(|_| definition.obstacle().is_none());
-    let replicas = definition.replicas().max(running.unwrap_or_default());
+    // In a pause, none may run.
+    let scale = situation.running_replicas().or(situation.unfinished.map(|unfinished| unfinished.replicas));
+    let replicas =
+        definition.replicas().max(scale.filter(|_| definition.obstacle().is_none()).unwrap_or_default());
 
     let changed_sidecar = find_changed_sidecar(situation);
     let is_up_to_date = is_unchanged(situation) && changed_sidecar.is_none();

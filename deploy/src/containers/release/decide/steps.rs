@@ -74,7 +74,7 @@ fn create_beside(change: &Change) -> Step {
     Step::CreateBeside(change.replicas.saturating_sub(change.new.len()))
 }
 
-/// Returns the containers of the jobs and one-shots that have the undone version's code, except those that hold volumes.
+/// Returns the containers of the jobs and one-shots that have the undone version's code, except those that lend volumes.
 fn ended_jobs(Situation { project, snapshot, service, .. }: &Situation<'_>, scope: &Scope) -> Vec<String> {
     let has_run = |(name, part): &(&String, &Part)| {
         let is_launched =
@@ -87,9 +87,7 @@ fn ended_jobs(Situation { project, snapshot, service, .. }: &Situation<'_>, scop
     // The rollback waits for a job, but not for a one-shot.
     let is_job =
         |name: &String| scope.needs.iter().any(|need| need.name == *name && need.dependency.is_job());
-    let is_removed = |own: &&Instance| {
-        (!own.is_active() || is_job(&own.service)) && own.template.anonymous_volumes.is_empty()
-    };
+    let is_removed = |own: &&Instance| !own.is_active() || is_job(&own.service);
     let containers = scope.parts.iter().filter(has_run).flat_map(|(name, _)| snapshot.containers_of(name));
     names(&Vec::from_iter(containers.filter(is_removed)))
 }

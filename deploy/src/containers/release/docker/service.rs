@@ -230,6 +230,11 @@ impl<'a> Service<'a> {
         self.create_containers(self.name, &[LOCAL_IMAGE, &flags].concat()).await
     }
 
+    /// Returns true if removing the container would orphan an anonymous volume.
+    pub(crate) fn holds_volume(&self, container: &Container) -> bool {
+        self.project.anonymous_volumes(container).next().is_some()
+    }
+
     /// Runs `docker compose up` for one service alone.
     pub(crate) async fn up(&self, service: &str, flags: &[&str]) -> Result<()> {
         self.compose(&[&["--progress=quiet"], UP, &[NO_DEPS], LOCAL_IMAGE, flags, &[service]].concat()).await

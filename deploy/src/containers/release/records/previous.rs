@@ -49,7 +49,7 @@ pub(crate) struct Previous {
     /// The exited services that the release has started again. They do not go back. Since release 0.10.
     #[serde(default)]
     pub(crate) one_shots: Vec<String>,
-    /// The jobs that have run with this version's code. Since release 0.13.
+    /// The jobs that have run with this version, and its one-shots that hold volumes. Since release 0.13.
     #[serde(default)]
     pub(crate) jobs: BTreeMap<String, Previous>,
 }
