@@ -92,6 +92,11 @@ class Project:
     def close(self):
         self.compose("--profile=*", "down", "--volumes", "--remove-orphans", "--timeout=2")
 
+        # Each further tag of an image makes the containerd store slower.
+        own = f"--filter=reference=localhost/kenger-*:{self.directory.name}.*"
+        if tags := docker("images", own, "--format={{.Repository}}:{{.Tag}}").split():
+            docker("image", "rm", "--force", *tags)
+
 
 class Kenger(Project):
     def __init__(self, parent, name="kenger"):
