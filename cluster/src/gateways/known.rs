@@ -119,6 +119,7 @@ impl Known {
             diagnostics.untrusted_proxy_is_bridge = last.diagnostics.untrusted_proxy_is_bridge;
             diagnostics.streaming_nodes.clone_from(&last.diagnostics.streaming_nodes);
             diagnostics.coded_problems.clone_from(&last.diagnostics.coded_problems);
+            diagnostics.omitted = last.diagnostics.omitted;
         }
         diagnostics
     }
@@ -240,6 +241,7 @@ fn reported_use(
     }
 }
 
-pub(super) fn requests(report: &GatewayReport) -> u64 {
-    report.namespaces.values().map(NamespaceTraffic::requests).fold(0, u64::saturating_add)
+pub(super) fn requests(report: &WithDiagnostics<GatewayReport>) -> u64 {
+    let listed = report.namespaces.values().map(NamespaceTraffic::requests);
+    listed.fold(report.diagnostics.omitted.requests, u64::saturating_add)
 }

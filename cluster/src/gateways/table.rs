@@ -36,7 +36,7 @@ const USED_PER_FREE_MAX: usize = 8;
 
 /// Gateways in one part of the list. Each has at most [`REPORT_MAX_BYTES`](kenger_types::limits::REPORT_MAX_BYTES), and
 /// members exchange messages of 8 MiB.
-const LIST_PART: usize = 24;
+const LIST_PART: usize = 6;
 
 /// A gateway is forgotten after this time without a request, accepted or not. Until then it may route by its last revision.
 const GATEWAY_FORGOTTEN_AFTER: Duration = Duration::from_secs(600);
@@ -369,13 +369,17 @@ impl GatewayTable {
                     continue;
                 }
             };
+            let step = last.diagnostics.rollouts.get(namespace);
+            if step.is_none() && last.diagnostics.omitted.rollouts > 0 {
+                reports.silent += 1;
+                continue;
+            }
+
             reports.reporting += 1;
             for node in last.nodes.iter().filter(|node| node.problem.is_some()) {
                 *reports.unhealthy.entry(node.id).or_default() += 1;
             }
-            if let Some(step) = last.diagnostics.rollouts.get(namespace) {
-                reports.steps.push((last.process, step.clone()));
-            }
+            reports.steps.extend(step.map(|step| (last.process, step.clone())));
         }
         reports
     }

@@ -1,10 +1,14 @@
-//! Shortens a report that the registry would reject as too large, so that rollouts can still be judged.
+//! Shortens a report that the registry would reject as too large. Rollouts can still be judged, the total of requests stays
+//! right, and the report says whose stats it lacks.
 
 use std::cmp::Reverse;
+use std::mem::take;
 
-use kenger_types::gateway::{GatewayReport, NamespaceTraffic, WithDiagnostics};
+use kenger_types::NamespaceName;
+use kenger_types::gateway::{Diagnostics, GatewayReport, WithDiagnostics};
 use kenger_types::limits::REPORT_MAX_BYTES;
 use kenger_types::outcome::{Counter, Counts, Outcome};
+use kenger_types::parse::check_json_size;
 use kenger_types::step_report::{CohortCounts, PageState, PathCounts, StepReport};
 
 type Report = WithDiagnostics<GatewayReport>;
@@ -15,14 +19,17 @@ const FEW_COHORTS: usize = 16;
 /// Room for all configured paths, without their assets.
 const BUSIEST_CHECKS: usize = 8;
 
-/// Outside of rollouts, this many namespaces keep their stats in a report that is too large.
+/// Outside of rollouts, this many namespaces keep their stats until the details of rollouts have been thinned out.
 const BUSIEST_NAMESPACES: usize = 128;
-const MANY_NAMESPACES: usize = 1_024;
-/// Leaves room for everything else.
-const NAMESPACES_BYTES_MAX: usize = REPORT_MAX_BYTES * 3 / 4;
+/// With more namespaces, or longer names, too little room would be left for everything else.
+const NAMES_BYTES_MAX: usize = REPORT_MAX_BYTES * 3 / 4;
+/// The JSON around the name of a namespace without stats.
+const BYTES_PER_NAME: usize = r#""":{"versions":{}},"#.len();
+/// A member adds the gateway's address before it checks the size.
+const BYTES_MAX: usize = REPORT_MAX_BYTES - 64;
 
 /// Each drops more important data than the one before.
-const REDUCTIONS: [fn(&mut Report); 18] = [
+const REDUCTIONS: [fn(&mut Report); 17] = [
     // The texts remain.
     |report| report.diagnostics.coded_problems.clear(),
     // Without the names, `more_draining` applies to all namespaces.
@@ -31,13 +38,8 @@ const REDUCTIONS: [fn(&mut Report); 18] = [
             report.diagnostics.more_draining_in.clear();
         }
     },
+    drop_long_namespace_list,
     keep_busiest_stats,
-    // If the names alone are too long, dropping anything else first would not help.
-    |report| {
-        if report.namespaces.len() > MANY_NAMESPACES {
-            drop_long_namespace_list(report);
-        }
-    },
     |report| steps(report).for_each(|step| step.paths.retain(|path| !path.details.is_empty())),
     |report| report.inner.nodes.retain(|node| node.problem.is_some()),
     |report| keep_worst_paths(report, 16),
@@ -47,54 +49,82 @@ const REDUCTIONS: [fn(&mut Report); 18] = [
     |report| keep_worst_paths(report, 4),
     |report| sample_cohorts(report, 2),
     |report| sample_cohorts(report, 4),
-    |report| {
-        for traffic in report.inner.namespaces.values_mut() {
-            traffic.versions.clear();
-            traffic.undrawn.clear();
-        }
-    },
+    omit_all_stats,
     |report| sample_cohorts(report, 8),
     |report| keep_busiest_checks(report, BUSIEST_CHECKS),
-    drop_long_namespace_list,
-    |report| steps(report).for_each(keep_only_totals),
+    |report| {
+        report.diagnostics.omitted.rollouts = report.diagnostics.rollouts.len() as u64;
+        steps(report).for_each(keep_only_totals);
+    },
+    // The leader holds a rollout that the report should have, and lacks.
     |report| report.diagnostics.rollouts.clear(),
 ];
 
-/// Drops data until the report has at most [`REPORT_MAX_BYTES`].
+/// Drops data until the registry accepts the report.
 pub(super) fn shrink_to_limit(report: &mut Report) {
     for reduce in REDUCTIONS {
-        if json_bytes(report) <= REPORT_MAX_BYTES {
+        if fits(report) {
             return;
         }
         reduce(report);
     }
 }
 
-fn json_bytes(value: &impl serde::Serialize) -> usize {
-    serde_json::to_vec(value).map_or(0, |json| json.len())
+fn fits(report: &Report) -> bool {
+    serde_json::to_string(report).is_ok_and(|json| json.len() <= BYTES_MAX && check_json_size(&json).is_ok())
 }
 
 fn steps(report: &mut Report) -> impl Iterator<Item = &mut StepReport> {
     report.diagnostics.rollouts.values_mut()
 }
 
+/// Omits the stats of the least busy namespaces, a third of them at a time.
 fn keep_busiest_stats(report: &mut Report) {
-    let rollouts = &report.diagnostics.rollouts;
-    let mut others: Vec<_> =
-        report.inner.namespaces.iter_mut().filter(|(name, _)| !rollouts.contains_key(*name)).collect();
-    others.sort_by_key(|(_, traffic)| Reverse(traffic.requests()));
+    let Diagnostics { rollouts, requests_per_minute: rates, .. } = &report.diagnostics;
+    let mut others: Vec<_> = report
+        .namespaces
+        .iter()
+        .filter(|(name, traffic)| traffic.requests() > 0 && !rollouts.contains_key(*name))
+        .map(|(name, traffic)| {
+            let rate = rates.as_ref().and_then(|rates| rates.get(name)).copied();
+            (Reverse((rate, traffic.requests())), name.clone())
+        })
+        .collect();
+    others.sort();
 
-    for (name, traffic) in others.into_iter().skip(BUSIEST_NAMESPACES) {
-        *traffic = NamespaceTraffic::default();
-        if let Some(rates) = &mut report.diagnostics.requests_per_minute {
-            rates.remove(name);
+    while others.len() > BUSIEST_NAMESPACES {
+        let kept = BUSIEST_NAMESPACES.max(others.len() * 2 / 3);
+        for (_, name) in others.split_off(kept) {
+            omit_stats(report, &name);
         }
+        if fits(report) {
+            return;
+        }
+    }
+}
+
+fn omit_all_stats(report: &mut Report) {
+    let names: Vec<_> = report.namespaces.keys().cloned().collect();
+    for name in names {
+        omit_stats(report, &name);
+    }
+}
+
+fn omit_stats(report: &mut Report, name: &NamespaceName) {
+    let requests = report.inner.namespaces.get_mut(name).map_or(0, |traffic| take(traffic).requests());
+    let Diagnostics { omitted, requests_per_minute: rates, .. } = &mut report.diagnostics;
+    omitted.namespaces += u64::from(requests > 0);
+    omitted.requests = omitted.requests.saturating_add(requests);
+    if let Some(rates) = rates {
+        rates.remove(name);
     }
 }
 
 /// No namespaces means all, so drains and rollouts still wait for this gateway.
 fn drop_long_namespace_list(report: &mut Report) {
-    if json_bytes(&report.namespaces) > NAMESPACES_BYTES_MAX {
+    let bytes: usize = report.namespaces.keys().map(|name| name.as_str().len() + BYTES_PER_NAME).sum();
+    if bytes > NAMES_BYTES_MAX {
+        omit_all_stats(report);
         report.inner.namespaces.clear();
     }
 }
@@ -146,12 +176,13 @@ fn keep_only_totals(step: &mut StepReport) {
 
 #[cfg(test)]
 mod tests {
+    use kenger_types::gateway::NamespaceTraffic;
     use kenger_types::step_report::OutcomeDetail;
     use kenger_types::{ClusterId, ProcessId, Revision};
 
     use super::*;
 
-    /// Returns the report about 16 busy services, each with one broken path.
+    /// Returns the report about four releases of 16 busy services, each with one broken path.
     fn large_release(cohorts: u8) -> Report {
         let busy = || Counts::from_fn(|index| if index == Counter::Dismissed.index() { 0 } else { 123_456 });
         let mut step = StepReport::new(Revision(1), 1, 1);
@@ -178,8 +209,51 @@ mod tests {
         });
         let mut report: Report = serde_json::from_value(report).unwrap();
         report.diagnostics.rollouts =
-            (0..16).map(|index| (format!("s{index}").parse().unwrap(), step.clone())).collect();
+            (0..64).map(|index| (format!("s{index}").parse().unwrap(), step.clone())).collect();
         report
+    }
+
+    /// Returns a report with many busy services, of which the last one has the most requests.
+    fn busy_services(count: u64, name_bytes: usize) -> Report {
+        let mut report = large_release(5);
+        report.diagnostics.rollouts.retain(|name, _| name.as_str() == "s0");
+        for index in 1..=count {
+            let name: NamespaceName = format!("n{index:0name_bytes$}").parse().unwrap();
+            let mut traffic = NamespaceTraffic::default();
+            let version = traffic.versions.entry("v1".to_owned()).or_default();
+            version.requests = index;
+            (0..20).for_each(|bucket| version.heads.add(bucket, 123_456));
+            report.inner.namespaces.insert(name.clone(), traffic);
+            report.diagnostics.requests_per_minute.get_or_insert_default().insert(name, index);
+        }
+        report
+    }
+
+    #[test]
+    fn two_thousand_busy_services_keep_their_stats() {
+        let mut report = busy_services(2_000, 20);
+        shrink_to_limit(&mut report);
+        assert_eq!(report, busy_services(2_000, 20));
+    }
+
+    #[test]
+    fn the_requests_of_omitted_services_are_counted_and_rollouts_stay() {
+        for (count, name_bytes, is_listed) in [(4_000, 60, true), (10_000, 5, true), (10_000, 63, false)] {
+            let mut report = busy_services(count, name_bytes);
+            let rollouts = report.diagnostics.rollouts.clone();
+            shrink_to_limit(&mut report);
+
+            assert!(fits(&report));
+            assert_eq!(report.diagnostics.rollouts, rollouts);
+            assert_eq!(report.namespaces.len() as u64, if is_listed { count } else { 0 });
+
+            let omitted = report.diagnostics.omitted;
+            let kept: Vec<_> =
+                report.namespaces.values().map(NamespaceTraffic::requests).filter(|n| *n > 0).collect();
+            assert_eq!(kept, Vec::from_iter(omitted.namespaces + 1..=count));
+            assert_eq!(omitted.requests, (1..=omitted.namespaces).sum::<u64>());
+            assert_eq!(kept.len() > 1_000, is_listed);
+        }
     }
 
     #[test]
@@ -188,39 +262,22 @@ mod tests {
         let mut step = steps(&mut report).next().unwrap().clone();
         step.paths.truncate(4);
         report.diagnostics.rollouts =
-            (0..200).map(|index| (format!("s{index}").parse().unwrap(), step.clone())).collect();
+            (0..800).map(|index| (format!("s{index}").parse().unwrap(), step.clone())).collect();
         shrink_to_limit(&mut report);
 
-        assert!(json_bytes(&report) <= REPORT_MAX_BYTES);
+        assert!(fits(&report));
         let requests = steps(&mut report).map(|step| step.cohorts[0].canary.get(Counter::Requests));
-        assert_eq!(requests.collect::<Vec<_>>(), [5 * 123_456; 200]);
+        assert_eq!(requests.collect::<Vec<_>>(), [5 * 123_456; 800]);
+        assert_eq!(report.diagnostics.omitted.rollouts, 800);
     }
 
     #[test]
     fn many_checked_pages_do_not_displace_rollouts() {
         let mut report = large_release(5);
-        steps(&mut report).for_each(|step| step.checks = std::mem::take(&mut step.paths));
+        steps(&mut report).for_each(|step| step.checks = take(&mut step.paths));
         shrink_to_limit(&mut report);
 
-        assert_eq!(steps(&mut report).filter(|step| step.checks[0].pattern == "GET /100").count(), 16);
-    }
-
-    #[test]
-    fn many_routed_namespaces_do_not_displace_rollouts() {
-        let mut traffic = NamespaceTraffic::default();
-        let version = traffic.versions.entry("v1".to_owned()).or_default();
-        (0..40).for_each(|bucket| version.heads.add(bucket, 123_456));
-
-        for (count, listed) in [(1_000, 1_000), (4_000, 0)] {
-            let mut report = large_release(5);
-            report.diagnostics.rollouts.retain(|name, _| name.as_str() == "s0");
-            report.inner.namespaces =
-                (0..count).map(|index| (format!("n{index:060}").parse().unwrap(), traffic.clone())).collect();
-            shrink_to_limit(&mut report);
-
-            assert!(json_bytes(&report) <= REPORT_MAX_BYTES);
-            assert_eq!((report.namespaces.len(), report.diagnostics.rollouts.len()), (listed, 1));
-        }
+        assert_eq!(steps(&mut report).filter(|step| step.checks[0].pattern == "GET /100").count(), 64);
     }
 
     #[test]
@@ -229,8 +286,8 @@ mod tests {
             let mut report = large_release(cohorts);
             shrink_to_limit(&mut report);
 
-            assert!(json_bytes(&report) <= REPORT_MAX_BYTES);
-            assert_eq!(report.diagnostics.rollouts.len(), 16);
+            assert!(fits(&report));
+            assert_eq!(report.diagnostics.rollouts.len(), 64);
             for step in steps(&mut report) {
                 assert_eq!((step.paths[0].pattern.as_str(), step.cohorts.len()), ("GET /100", kept));
             }

@@ -351,6 +351,9 @@ pub struct Diagnostics {
     /// such as event streams that may never end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub streaming_nodes: Vec<NodeId>,
+    /// What the gateway has left out, because its report was too large.
+    #[serde(default, skip_serializing_if = "Omitted::is_nothing")]
+    pub omitted: Omitted,
 }
 
 impl Diagnostics {
@@ -362,10 +365,36 @@ impl Diagnostics {
         Some(reason::legacy::resolve(node.problem.as_ref()?, self.coded_problems.get(&node.id)))
     }
 
+    /// Describes [`Diagnostics::omitted`], if the report of this gateway lacks anything.
+    pub fn omission(&self, gateway: &GatewayName) -> Option<Reason> {
+        let Omitted { namespaces, rollouts, .. } = self.omitted;
+        (!self.omitted.is_nothing()).then(|| reason::stats_omitted(gateway, namespaces, rollouts))
+    }
+
     /// Explains [`Diagnostics::cut_off`] or [`Diagnostics::foreign_cluster`]. The text continues the name of the gateway.
     pub fn rejection(&self) -> Option<String> {
         let cut_off = self.cut_off.clone().map(reason::cut_off);
         Some(cut_off.or(self.foreign_cluster.map(reason::foreign_cluster))?.to_string())
+    }
+}
+
+/// The stats that a report lacks. Those of the busiest namespaces are left out last.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Omitted {
+    /// The number of namespaces whose requests are missing.
+    pub namespaces: u64,
+    /// Their requests since the gateway started.
+    pub requests: u64,
+    /// The number of rollouts that have only totals, or no stats at all.
+    pub rollouts: u64,
+}
+
+impl Omitted {
+    /// Returns true if the report has the stats of all namespaces and rollouts.
+    pub fn is_nothing(&self) -> bool {
+        *self == Self::default()
     }
 }
 

@@ -35,7 +35,7 @@ pub const WAIT_MAX_MS: u64 = 300_000;
 /// Length of a gateway's name in bytes.
 pub const GATEWAY_NAME_MAX_BYTES: usize = 128;
 /// Size of a gateway's report in bytes.
-pub const REPORT_MAX_BYTES: usize = 256 << 10;
+pub const REPORT_MAX_BYTES: usize = BODY_MAX_BYTES;
 /// Number of nodes in one report of a gateway.
 pub const REPORT_MAX_NODES: usize = 500;
 /// Number of versions of a namespace in one report of a gateway.

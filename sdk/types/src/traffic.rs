@@ -70,12 +70,14 @@ struct Report {
     at: Duration,
     uptime: Option<u64>,
     totals: BTreeMap<(NamespaceName, String), VersionTraffic>,
+    /// No namespace with requests is missing in `totals`.
+    is_complete: bool,
     /// The requests since the report before.
     rates: Rates,
 }
 
 impl Report {
-    fn new(gateway: &Gateway, now: Duration) -> Self {
+    fn new(gateway: &WithDiagnostics<Gateway>, now: Duration) -> Self {
         let mut totals: BTreeMap<_, VersionTraffic> = BTreeMap::new();
         for (ns, NamespaceTraffic { versions, undrawn, .. }) in &gateway.namespaces {
             for (version, traffic) in versions.iter().chain(undrawn) {
@@ -83,18 +85,20 @@ impl Report {
             }
         }
         let at = now.saturating_sub(Duration::from_millis(gateway.heard_ms_ago));
-        Self { at, uptime: gateway.uptime_seconds, totals, rates: Rates::new() }
+        let is_complete = gateway.diagnostics.omitted.namespaces == 0;
+        Self { at, uptime: gateway.uptime_seconds, totals, is_complete, rates: Rates::new() }
     }
 
     /// Compares the report with the one before.
     fn follow(mut self, before: &Self) -> Self {
-        if before.totals.is_empty() {
-            // That report was too long to have figures. These count from the start of the gateway.
-            return self;
-        }
         let seconds = self.at.saturating_sub(before.at).as_secs_f64();
         for (key, total) in &self.totals {
-            let traffic = before.totals.get(key).map_or_else(|| total.clone(), |before| total.since(before));
+            let traffic = match before.totals.get(key) {
+                Some(before) => total.since(before),
+                None if before.is_complete => total.clone(),
+                // The total may count from the start of the gateway.
+                None => continue,
+            };
             let per_second = traffic.requests as f64 / seconds;
             let (ns, version) = key.clone();
             self.rates.entry(ns).or_default().insert(version, VersionRate { traffic, per_second });
@@ -106,13 +110,13 @@ impl Report {
 impl LastReports {
     /// Takes the present list of gateways. `now` is the time since any fixed moment. Returns the rates between the last two
     /// reports of each gateway.
-    pub fn update<'a>(&mut self, gateways: impl IntoIterator<Item = &'a Gateway>, now: Duration) -> Rates {
+    pub fn update(&mut self, gateways: &[WithDiagnostics<Gateway>], now: Duration) -> Rates {
         let mut reports = BTreeMap::new();
         // A new leader knows the gateways before their first report.
-        let has_reported = |gateway: &&Gateway| {
+        let has_reported = |gateway: &&WithDiagnostics<Gateway>| {
             gateway.status == GatewayStatus::Reporting && gateway.uptime_seconds.is_some()
         };
-        for gateway in gateways.into_iter().filter(has_reported) {
+        for gateway in gateways.iter().filter(has_reported) {
             let mut report = Report::new(gateway, now);
             // A gateway that was restarted counts from 0 again.
             if let Some(before) = self.0.remove(&gateway.name).filter(|before| before.uptime <= report.uptime)
@@ -139,7 +143,7 @@ mod tests {
 
     use super::*;
 
-    fn gateway(name: &str, uptime: u64, requests: u64, failures: u64) -> Gateway {
+    fn gateway(name: &str, uptime: u64, requests: u64, failures: u64) -> WithDiagnostics<Gateway> {
         serde_json::from_value(json!({
             "name": name, "status": "reporting", "revision": 1, "lag": 0, "heard_ms_ago": 0, "uptime_seconds": uptime,
             "namespaces": {"web": {
@@ -161,12 +165,29 @@ mod tests {
         assert_eq!((v1.per_second, v1.failed_percent(), v1.refused_percent()), (200.0, 5.0, 0.0));
         assert_eq!((v1.quantile_ms(0.5), v1.quantile_ms(0.99)), (Some(1.024), Some(1.024)));
         // The new leader has no report of it yet.
-        let unknown = Gateway { uptime_seconds: None, namespaces: BTreeMap::new(), ..gateway("a", 7, 0, 0) };
+        let mut unknown = gateway("a", 7, 0, 0);
+        unknown.inner.uptime_seconds = None;
+        unknown.inner.namespaces.clear();
         let mut of_new_leader = last.clone();
         assert!(of_new_leader.update(&[unknown], seconds(3)).is_empty());
         assert!(of_new_leader.update(&[gateway("a", 8, 9_000, 10)], seconds(4)).is_empty());
         // Without a new report, the last figures stay.
-        let same = Gateway { heard_ms_ago: 1_000, ..gateway("a", 6, 1_100, 10) };
+        let mut same = gateway("a", 6, 1_100, 10);
+        same.inner.heard_ms_ago = 1_000;
         assert_eq!(last.update(&[same], seconds(3))[&web]["v1"].per_second, 200.0);
+    }
+
+    #[test]
+    fn a_namespace_counts_from_zero_only_if_it_was_not_omitted_before() {
+        for (omitted, expected) in [(0, Some(18_000.0)), (1, None)] {
+            let mut first = gateway("a", 5, 0, 0);
+            first.inner.namespaces.clear();
+            first.diagnostics.omitted.namespaces = omitted;
+            let mut last = LastReports::default();
+            last.update(&[first], Duration::from_secs(1));
+
+            let rates = last.update(&[gateway("a", 6, 9_000, 0)], Duration::from_secs(2));
+            assert_eq!(rates.values().next().map(|versions| versions["v1"].per_second), expected);
+        }
     }
 }

@@ -9,7 +9,7 @@ use futures_util::future::OptionFuture;
 use kenger_cluster::{FeedEnd, FeedEvent, FeedFilter, FeedItem, Subscription, certificates};
 use kenger_page::{Figures, INTERVAL_SECONDS, PastChange};
 use kenger_types::Timestamp;
-use kenger_types::gateway::{Gateway, GatewayStatus};
+use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
 use kenger_types::traffic::LastReports;
 use tokio::time::{Instant, timeout};
 
@@ -141,11 +141,10 @@ impl Collector {
         });
         self.figures.problems = Arc::new(sources.map(|it| it.problems(&member)).unwrap_or_default());
 
-        let gateways = gateways.map(|list| list.into_iter().map(|gateway| gateway.inner).collect::<Vec<_>>());
         self.update_rates(gateways.as_deref());
     }
 
-    fn update_rates(&mut self, gateways: Option<&[Gateway]>) {
+    fn update_rates(&mut self, gateways: Option<&[WithDiagnostics<Gateway>]>) {
         let now = Instant::now();
         let elapsed = now - self.started;
         let state = self.api.member().state();
@@ -175,7 +174,7 @@ impl Collector {
 }
 
 /// Returns true if the gateways report that they have no requests. Rates are also empty until a gateway's second report.
-fn are_idle(gateways: &[Gateway]) -> bool {
+fn are_idle(gateways: &[WithDiagnostics<Gateway>]) -> bool {
     let mut reporting =
         gateways.iter().filter(|gateway| gateway.status == GatewayStatus::Reporting).peekable();
     reporting.peek().is_some() && reporting.all(|gateway| gateway.requests_per_second == Some(0.0))

@@ -54,6 +54,7 @@ impl Sources {
         rules::explain_outage_by_snapshots(&mut found, &self.diagnosis.status.members);
         found.extend(gateways.iter().filter_map(|gateway| rules::of_gateway(gateway, gateways)));
         found.extend(gateways.iter().filter_map(rules::of_resolver));
+        found.extend(gateways.iter().filter_map(rules::of_report));
         found.extend(gateways.iter().filter_map(rules::of_bridge));
         found.extend(gateways.iter().filter_map(rules::of_proxy));
         if self.gateways.is_some() {

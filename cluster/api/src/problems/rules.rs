@@ -82,6 +82,11 @@ pub(super) fn of_resolver(gateway: &WithDiagnostics<Gateway>) -> Option<Problem>
     Some(Problem::new(Subject::Gateway, &gateway.name, failing, reason::repair_resolver()))
 }
 
+pub(super) fn of_report(gateway: &WithDiagnostics<Gateway>) -> Option<Problem> {
+    let omission = gateway.diagnostics.omission(&gateway.name)?;
+    Some(Problem::new(Subject::Gateway, &gateway.name, omission, reason::divide_gateways()))
+}
+
 pub(super) fn of_bridge(gateway: &WithDiagnostics<Gateway>) -> Option<Problem> {
     let bridge = gateway.diagnostics.rejected_bridge?;
     let hidden = reason::client_address_hidden(&gateway.name, bridge);

@@ -445,3 +445,22 @@ fn one_ended_token_cannot_fill_the_table() {
     table.note(Reader { rejection, ..rejected(5_000) }, now);
     assert_eq!(list(&mut table, 1, now).len(), REJECTED_ALIKE_MAX + 1);
 }
+
+#[test]
+fn the_rate_includes_omitted_requests_and_an_omitted_rollout_waits() {
+    let mut table = GatewayTable::default();
+    let start = Instant::now();
+    table.report(report(1, 1, 5, SECOND), start);
+
+    let mut shortened = WithDiagnostics::from(report(1, 2, 5, 11 * SECOND));
+    shortened.diagnostics.omitted.requests = 900;
+    shortened.diagnostics.omitted.rollouts = 1;
+    let now = start + 10 * SECOND;
+    table.report(shortened.clone(), now);
+
+    let gateway = list(&mut table, 5, now).remove(0);
+    assert_eq!(gateway.requests_per_second, Some(100.0));
+    assert_eq!(gateway.diagnostics.omitted, shortened.diagnostics.omitted);
+    let steps = table.step_reports(&"web".parse().unwrap(), now);
+    assert_eq!((steps.reporting, steps.silent), (0, 1));
+}

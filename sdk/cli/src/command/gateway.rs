@@ -59,12 +59,19 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
             output.remark(&format!("{} {rejection}", gateway.name));
         }
     }
+    remark_omissions(&gateways, output);
     let checks: BTreeSet<_> =
         gateways.iter().flat_map(|gateway| &gateway.diagnostics.ineffective_checks).collect();
     for check in checks {
         output.remark(&format!("namespace {:?}: {check}", check.ns));
     }
     Ok(())
+}
+
+pub(super) fn remark_omissions(gateways: &[WithDiagnostics<Gateway>], output: Output) {
+    for omission in gateways.iter().filter_map(|gateway| gateway.diagnostics.omission(&gateway.name)) {
+        output.remark(&format!("warning: {omission}"));
+    }
 }
 
 fn text(gateways: &[WithDiagnostics<Gateway>], is_wide: bool) -> String {

@@ -11,6 +11,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::find_namespace;
+use super::gateway::remark_omissions;
 use crate::args::TopArgs;
 use crate::error::CommandError;
 use crate::output::{Output, Table, count};
@@ -23,16 +24,17 @@ pub(super) async fn run(client: &Client, args: TopArgs, output: Output) -> Resul
     let started = Instant::now();
     let mut last = LastReports::default();
     let gateways = client.refreshed_gateways().await?;
-    last.update(gateways.iter().map(|gateway| &gateway.inner), started.elapsed());
+    last.update(&gateways, started.elapsed());
     let mut ticks = tokio::time::interval_at(started + args.interval, args.interval);
     for _ in 0..args.count.unwrap_or(u64::MAX) {
         ticks.tick().await;
         let gateways = client.refreshed_gateways().await?;
-        let rates = last.update(gateways.iter().map(|gateway| &gateway.inner), started.elapsed());
+        let rates = last.update(&gateways, started.elapsed());
         let shown = rates.into_iter().filter(|(ns, _)| namespaces.is_empty() || namespaces.contains(ns));
         let shown: Vec<_> = shown.flat_map(|(ns, versions)| rows(ns, versions)).collect();
         let reporting = gateways.iter().filter(|gateway| gateway.status == GatewayStatus::Reporting).count();
         output.screen(&shown, || format!("{}from {}", text(&shown), count(reporting as u64, "gateway")))?;
+        remark_omissions(&gateways, output);
     }
     Ok(())
 }
@@ -67,8 +69,13 @@ fn rows(ns: NamespaceName, versions: BTreeMap<String, VersionRate>) -> impl Iter
 fn text(versions: &[Row]) -> String {
     let titles = ["NAMESPACE", "VERSION", ">REQUESTS/S", ">SHARE", ">FAILED", ">REFUSED", ">P50", ">P99"];
     let mut table = Table::new(&titles);
+    let mut totals = BTreeMap::<_, f64>::new();
     for row in versions {
-        let all: f64 = versions.iter().filter(|it| it.ns == row.ns).map(|it| it.requests_per_second).sum();
+        *totals.entry(&row.ns).or_default() += row.requests_per_second;
+    }
+
+    for row in versions {
+        let all = totals[&row.ns];
         let share =
             if all > 0.0 { format!("{:.1}%", row.requests_per_second * 100.0 / all) } else { String::new() };
         let ms = |time: Option<f64>| time.map_or_else(String::new, |ms| format!("{ms:.1}ms"));

@@ -60,6 +60,13 @@ reasons! {
         "repair the name server, or correct /etc/resolv.conf of the gateway; until then, names keep their last addresses, \
          so do not restart the gateway",
         "请修复 DNS 服务器，或更正网关的 /etc/resolv.conf；在此之前主机名沿用上次的地址，因此请不要重启网关";
+    stats_omitted(gateway: Text, namespaces: Number, rollouts: Number)
+        "the report of gateway {gateway} is too large, and lacks the stats of its least busy namespaces ({namespaces}) and the \
+         details of rollouts ({rollouts}); its total request rate is right",
+        "网关 {gateway} 的报告过大，省略了请求最少的命名空间（{namespaces} 个）的统计和发布（{rollouts} 个）的明细；总请求速率仍然准确";
+    divide_gateways()
+        "divide the routes among gateway groups, and run fewer rollouts concurrently; the gateway's /metrics has all stats",
+        "请把路由分给多个网关组，并减少同时进行的发布；网关的 /metrics 中有全部统计";
     client_address_hidden(gateway: Text, bridge: Text)
         "an allow list of gateway {gateway} has rejected a client whose address the container engine replaced with that of its \
          bridge, {bridge}. That happens to IPv6 clients, and to those on the same machine",
