@@ -64,6 +64,7 @@ class Api(Handler):
             case ["containers", id, "json"] if id in engine.containers:
                 self.respond(200, engine.containers[id])
             case ["images", id, "json"] if id in engine.images:
+                engine.image_reads += 1
                 self.respond(200, {"Config": {"Labels": engine.images[id]}, "RootFS": {"Layers": [id]}})
             case _:
                 self.respond(404)
@@ -85,6 +86,7 @@ class Engine(Server):
         self.containers: dict[str, dict[str, Any]] = {}
         #: The labels of each image.
         self.images: dict[str, dict[str, str] | None] = {"plain": None}
+        self.image_reads = 0
         self.stuck: set[str] = set()
         self.is_down = False
         self.loses_events = False

@@ -79,6 +79,19 @@ def test_missed_events_are_made_up_for(machine, engine):
     machine.expect("new")
 
 
+def test_later_events_of_a_container_do_not_read_its_image_again(machine, engine):
+    web = engine.run("web")
+    machine.expect("web")
+    reads = engine.image_reads
+
+    engine.stop(web)
+    machine.expect()
+    engine.containers[web]["State"].update(Status="running", StartedAt="evening")
+    engine.emit(web, "start")
+    machine.expect("web")
+    assert engine.image_reads == reads
+
+
 def test_a_restarted_agent_changes_only_the_nodes_of_containers_that_have_ended(machine, engine):
     engine.run("kept")
     gone, stuck = engine.run("gone"), engine.run("stuck")

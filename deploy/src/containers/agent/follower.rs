@@ -111,7 +111,8 @@ impl<'a> Follower<'a> {
             {
                 self.outdated.remove(&id);
                 self.inspected.insert(id.clone());
-                inspections.push(inspect(self.engine, id));
+                let known_image = self.image_of(&id).cloned();
+                inspections.push(inspect(self.engine, id, known_image));
             }
             self.view.is_complete |= is_listed && inspections.is_empty();
             views.send_replace(self.view.clone());
@@ -211,6 +212,10 @@ impl<'a> Follower<'a> {
         }
     }
 
+    fn image_of(&self, container_id: &str) -> Option<&ImageSummary> {
+        self.images.get().get(self.tracked.get(container_id)?.image_id.as_ref()?)
+    }
+
     /// Returns the recorded image, or records the one that was read.
     fn remember(
         &mut self,
@@ -234,10 +239,14 @@ impl<'a> Follower<'a> {
     }
 }
 
-async fn inspect(engine: &Engine, id: String) -> (String, Inspection) {
+/// A known image is not read again: it cannot change, and the containerd image store sums its size each time.
+async fn inspect(engine: &Engine, id: String, known_image: Option<ImageSummary>) -> (String, Inspection) {
     let read = async {
         let Some(container) = engine.container(&id).await? else { return Ok(None) };
-        let image = engine.image(&container.image).await.map(|image| image.map(ImageSummary::from));
+        let image = match known_image {
+            Some(image) => Ok(Some(image)),
+            None => engine.image(&container.image).await.map(|image| image.map(ImageSummary::from)),
+        };
         Ok(Some((container, image)))
     };
     let inspection = read.await;
