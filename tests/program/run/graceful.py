@@ -25,4 +25,4 @@ with socket.create_server(("127.0.0.1", int(sys.argv[1]))):
         time.sleep(0.02)
 
 time.sleep(float(sys.argv[2]) if len(sys.argv) > 2 else 1)
-print("server exits after", *received, flush=True)
+print(" ".join(["server exits after", *received]), flush=True)

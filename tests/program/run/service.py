@@ -36,7 +36,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
 
 def receive(number, _):
-    print("received", signal.Signals(number).name, flush=True)
+    print(f"received {signal.Signals(number).name}", flush=True)
     if number in (signal.SIGTERM, signal.SIGINT):
         received.append(number)
         if len(received) == 2:
