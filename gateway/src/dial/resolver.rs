@@ -396,10 +396,12 @@ impl Name {
         }
     }
 
-    /// Returns the addresses that the name has gained. Its first lookup shows no change.
+    /// Returns the addresses that the name has gained, or has regained after losing them while its lookups failed. Its first lookup
+    /// shows no change.
     fn finish(&mut self, began: Instant, lookup: Lookup) -> Vec<IpAddr> {
         let ended = Instant::now();
         let is_timely = lookup.is_some() && ended - began < WAIT_MAX;
+        let has_recovered = is_timely && self.is_failing();
         let is_first = self.last.replace(Finished { began, ended, is_timely }).is_none();
         self.pending_since = None;
         self.pending = 0;
@@ -407,8 +409,11 @@ impl Name {
         self.looked_up.send_replace(());
 
         let Some(addresses) = lookup else { return Vec::new() };
-        self.claimed.clear();
-        let before = std::mem::replace(&mut self.addresses, addresses);
+        let claimed = std::mem::take(&mut self.claimed);
+        let mut before = std::mem::replace(&mut self.addresses, addresses);
+        if has_recovered {
+            before.retain(|ip| !claimed.contains(ip));
+        }
         self.addresses.iter().filter(|ip| !is_first && !before.contains(ip)).copied().collect()
     }
 }

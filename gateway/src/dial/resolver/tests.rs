@@ -100,6 +100,26 @@ async fn a_name_whose_lookups_fail_loses_an_address_that_another_name_has_taken(
     assert!(rig.has("redis", 1).await, "it has another port");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_name_that_returns_to_a_lost_address_takes_it_back() {
+    let rig = Rig::new(&[("blog", 2), ("admin", 1)]).await;
+    rig.set(&[("blog", 1)]).await;
+    assert!(rig.has("blog", 1).await && !rig.has("admin", 1).await);
+
+    rig.set(&[("admin", 1)]).await;
+    assert!(!rig.has("blog", 1).await && rig.has("admin", 1).await);
+
+    // Names that share it do not keep taking it from each other.
+    rig.set(&[("blog", 1), ("admin", 1)]).await;
+    tokio::time::sleep(REFRESH_AFTER).await;
+    rig.has("blog", 1).await;
+    tokio::time::sleep(REFRESH_AFTER).await;
+    let queries = rig.server.queries.load(Ordering::SeqCst);
+    tokio::time::sleep(REFRESH_AFTER).await;
+    assert_eq!(rig.server.queries.load(Ordering::SeqCst), queries);
+    assert!(rig.has("blog", 1).await && rig.has("admin", 1).await);
+}
+
 #[tokio::test]
 async fn a_lookup_that_hangs_holds_up_neither_connections_nor_later_lookups() {
     // The query and both of its retries.
