@@ -112,7 +112,7 @@ async fn a_name_that_returns_to_a_lost_address_takes_it_back() {
     // Names that share it do not keep taking it from each other.
     rig.set(&[("blog", 1), ("admin", 1)]).await;
     tokio::time::sleep(REFRESH_AFTER).await;
-    rig.has("blog", 1).await;
+    rig.resolver.refresh(&"blog".parse().unwrap());
     tokio::time::sleep(REFRESH_AFTER).await;
     let queries = rig.server.queries.load(Ordering::SeqCst);
     tokio::time::sleep(REFRESH_AFTER).await;
