@@ -110,13 +110,16 @@ impl<'a, P: Product> Cluster<'a, P> {
         self.lab.start(&name, &mut command)
     }
 
-    pub(super) fn lab(&self) -> &Lab {
+    pub(super) fn lab(&self) -> &'a Lab {
         self.lab
     }
 
     /// Returns the API of each member.
     pub(super) fn servers(&self) -> Vec<Server> {
-        self.addresses.iter().map(|member| Server { address: member.api, token: P::TOKEN }).collect()
+        self.addresses
+            .iter()
+            .map(|member| Server { address: member.api, token: P::TOKEN.map(str::to_owned) })
+            .collect()
     }
 
     /// Returns the URLs of all members.
@@ -137,17 +140,19 @@ impl<'a, P: Product> Cluster<'a, P> {
         retry(START_LIMIT, || self.leader().ok_or_else(|| "the cluster has no leader".to_owned()))
     }
 
+    /// Returns the leader's API and process id.
+    pub(super) fn leader_process(&self) -> Result<(Server, u32), String> {
+        let leader = self.wait_for_leader()?;
+        Ok((self.servers().swap_remove(leader), self.pids()[leader]))
+    }
+
     pub(super) fn leader_endpoint(&self) -> Result<String, String> {
         let leader = self.leader().ok_or("the cluster has no leader")?;
         Ok(self.endpoints().swap_remove(leader))
     }
 
     pub(super) fn post(&self, path: &str, body: &Value) -> Result<(), String> {
-        match self.servers()[0].post(path, body, CALL_LIMIT) {
-            Ok(response) if response.status == 200 => Ok(()),
-            Ok(response) => Err(format!("{path}: {}", response.body)),
-            Err(error) => Err(format!("{path}: {error}")),
-        }
+        self.servers()[0].call("POST", path, body).map(drop)
     }
 
     /// Kills a member with SIGKILL.

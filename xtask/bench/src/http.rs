@@ -7,13 +7,14 @@ use std::time::Duration;
 use serde_json::Value;
 
 /// Longest answer, in bytes.
-const ANSWER_MAX_BYTES: u64 = 1 << 20;
+const ANSWER_MAX_BYTES: u64 = 256 << 20;
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Address and token of a server.
 #[derive(Debug, Clone)]
 pub(super) struct Server {
     pub(super) address: SocketAddr,
-    pub(super) token: Option<&'static str>,
+    pub(super) token: Option<String>,
 }
 
 /// A complete response.
@@ -27,6 +28,10 @@ impl Answer {
     pub(super) fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or(Value::Null)
     }
+}
+
+pub(super) fn body_text(body: &Value) -> String {
+    if body.is_null() { String::new() } else { body.to_string() }
 }
 
 impl Server {
@@ -46,8 +51,13 @@ impl Server {
         self.exchange("POST", path, &body.to_string(), limit)
     }
 
-    pub(super) fn put(&self, path: &str, body: &Value, limit: Duration) -> io::Result<Answer> {
-        self.exchange("PUT", path, &body.to_string(), limit)
+    /// Fails unless the status is 200. Null stands for no body.
+    pub(super) fn call(&self, method: &str, path: &str, body: &Value) -> Result<Answer, String> {
+        match self.exchange(method, path, &body_text(body), CALL_TIMEOUT) {
+            Ok(response) if response.status == 200 => Ok(response),
+            Ok(response) => Err(format!("{path}: {} {}", response.status, response.body)),
+            Err(error) => Err(format!("{path}: {error}")),
+        }
     }
 
     /// Sends a request. Uses HTTP/1.0 and a new connection, so that the answer ends with the connection.
@@ -61,8 +71,10 @@ impl Server {
         let mut stream = TcpStream::connect_timeout(&self.address, limit)?;
         stream.set_read_timeout(Some(limit))?;
         stream.set_nodelay(true)?;
-        let authorization =
-            self.token.map_or_else(String::new, |token| format!("Authorization: Bearer {token}\r\n"));
+        let authorization = self
+            .token
+            .as_ref()
+            .map_or_else(String::new, |token| format!("Authorization: Bearer {token}\r\n"));
         let (host, length) = (self.address, body.len());
         let request = format!(
             "{method} {path} HTTP/1.0\r\nHost: {host}\r\n{authorization}Content-Type: application/json\r\n\

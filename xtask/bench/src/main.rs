@@ -7,6 +7,7 @@
 
 mod clock;
 mod cluster;
+mod consul;
 mod etcd;
 mod http;
 mod lab;
@@ -52,7 +53,7 @@ struct Options {
     /// Run only briefly, to see that everything works; the numbers mean little.
     #[arg(long)]
     quick: bool,
-    /// Install etcd, nginx, haproxy, dnsperf, strace, nftables and Chromium by apt-get, and current nginx, Caddy and Consul by micromamba if it is there.
+    /// Install etcd, nginx, haproxy, dnsperf, strace, nftables, Pebble and Chromium by apt-get, and current nginx, Caddy and Consul by micromamba if it is there.
     #[arg(long)]
     install: bool,
     /// Measure only these parts.
@@ -120,6 +121,8 @@ enum Part {
     Dns,
     /// Memory and push latency with 10,000 Nacos connections.
     Nacos,
+    /// CPU time of each feature through each interface, at a usual size and at ten times that.
+    Features,
     /// Time without writes when the leader is killed, beside etcd.
     Failover,
     /// Longest gap of writes and of the feed for each state of a leader, beside etcd.
@@ -157,6 +160,8 @@ struct Plan {
     sick_leader_seconds: u64,
     nodes: u32,
     services: u64,
+    /// The smaller size of the part `features`.
+    usual_services: usize,
     /// Another program to compare with.
     earlier: Option<PathBuf>,
 }
@@ -179,6 +184,7 @@ impl Plan {
             sick_leader_seconds: 10,
             nodes: 100_000,
             services: 1_000,
+            usual_services: 100,
             earlier: options.earlier.clone(),
         };
         let mut plan = if options.quick { full.shortened() } else { full };
@@ -202,6 +208,7 @@ impl Plan {
             sick_leader_seconds: 3,
             nodes: 5_000,
             services: 50,
+            usual_services: 4,
             ..self
         }
     }
@@ -344,6 +351,7 @@ impl<'a> Session<'a> {
                 Some(why) => Ok(vec![Row::skipped("DNS", why)]),
             },
             Part::Nacos => parts::discovery::nacos::run(lab, plan),
+            Part::Features => parts::features::run(lab, plan),
             Part::Failover => parts::failover::run(&mut self.members, self.etcd.as_mut(), plan),
             Part::SickLeader => parts::sick_leader::run(lab, etcd.is_some(), plan),
             Part::Capacity => {

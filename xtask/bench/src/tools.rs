@@ -6,7 +6,7 @@ use xtask::packages;
 use xtask::workspace::find_program;
 
 /// Each program and its Debian package.
-const TOOLS: [(&str, &str); 10] = [
+const TOOLS: [(&str, &str); 11] = [
     ("nginx", "nginx-light"),
     ("haproxy", "haproxy"),
     ("etcd", "etcd-server"),
@@ -14,6 +14,7 @@ const TOOLS: [(&str, &str); 10] = [
     ("dnsperf", "dnsperf"),
     ("chromedriver", "chromium-driver"),
     ("curl", "curl"),
+    ("pebble", "pebble"),
     ("strace", "strace"),
     ("nft", "nftables"),
     ("ip", "iproute2"),

@@ -35,7 +35,7 @@ const LINTS: &[(&str, &str, &[&str])] = &[
     ),
     ("python sdk: ruff format", SDK, RUFF_FORMAT),
     ("python sdk: ruff", SDK, RUFF),
-    ("python sdk: mypy", SDK, &["mypy", "--cache-dir=/dev/null"]),
+    ("python sdk: mypy", SDK, &["mypy", "--cache-dir=/dev/null", "src", "../../xtask/bench"]),
 ];
 
 impl Suite {

@@ -4,6 +4,7 @@ pub(super) mod capacity;
 pub(super) mod dashboard;
 pub(super) mod discovery;
 pub(super) mod failover;
+pub(super) mod features;
 pub(super) mod feed;
 pub(super) mod front_door;
 pub(super) mod health_checks;

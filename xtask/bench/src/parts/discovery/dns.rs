@@ -3,16 +3,15 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::json;
 
 use super::{WithAdapters, dns_address};
 use crate::Plan;
-use crate::clock::wait_until;
-use crate::cluster::{Cluster, POLL_LIMIT};
+use crate::cluster::Cluster;
+use crate::consul::Consul;
 use crate::http::Server;
-use crate::lab::{Lab, Process, free_addresses, output};
+use crate::lab::{Lab, output};
 use crate::load::median;
 use crate::saturation::cpu_ns;
 use crate::table::Row;
@@ -20,7 +19,6 @@ use crate::table::Row;
 const SERVICES: u16 = 100;
 /// Consul returns at most three records over UDP.
 const NODES_PER_SERVICE: u16 = 3;
-const START_LIMIT: Duration = Duration::from_secs(60);
 
 /// A name server, and the API that fills it.
 struct Subject {
@@ -34,10 +32,10 @@ pub(crate) fn run(lab: &Lab, plan: &Plan) -> Result<Vec<Row>, String> {
     let members = Cluster::<WithAdapters>::start(&lab)?;
     let api = members.servers().swap_remove(0);
     let ours = Subject { dns: dns_address(api.address), api, pid: members.pids()[0] };
-    let program =
-        plan.rivals_prefix.as_ref().map(|prefix| prefix.join("bin/consul")).filter(|it| it.is_file());
-    let consul = program.map(|program| start_consul(&lab, &program)).transpose()?;
-    let subjects: Vec<_> = [&ours].into_iter().chain(consul.as_ref().map(|(_, subject)| subject)).collect();
+    let consul = Consul::start(&lab, plan)?;
+    let theirs =
+        consul.as_ref().map(|consul| Subject { api: consul.api.clone(), dns: consul.dns, pid: consul.pid() });
+    let subjects: Vec<_> = [ours].into_iter().chain(theirs).collect();
     subjects.iter().try_for_each(|subject| subject.register())?;
 
     let mut rows = Vec::new();
@@ -67,25 +65,6 @@ pub(crate) fn run(lab: &Lab, plan: &Plan) -> Result<Vec<Row>, String> {
     Ok(rows)
 }
 
-fn start_consul(lab: &Lab, program: &Path) -> Result<(Process, Subject), String> {
-    let [http, dns, server, serf] = free_addresses()?;
-    let ports = json!({
-        "http": http.port(), "dns": dns.port(), "server": server.port(), "serf_lan": serf.port(), "serf_wan": -1, "grpc": -1,
-    });
-    let config =
-        json!({"ports": ports, "disable_update_check": true, "log_level": "err", "bind_addr": "127.0.0.1"});
-    let config = lab.write("consul.json", &config.to_string())?;
-    let process =
-        lab.start("consul", Command::new(program).args(["agent", "-dev", "-config-file"]).arg(config))?;
-
-    let api = Server { address: http, token: None };
-    let has_leader =
-        || api.get("/v1/status/leader", POLL_LIMIT).is_ok_and(|answer| answer.body.contains(':'));
-    wait_until("Consul has a leader", START_LIMIT, has_leader)?;
-    let subject = Subject { api, dns, pid: process.pid() };
-    Ok((process, subject))
-}
-
 impl Subject {
     fn register(&self) -> Result<(), String> {
         for (service, node) in
@@ -95,13 +74,7 @@ impl Subject {
                 "Name": format!("s{service}"), "ID": format!("s{service}-n{node}"), "Address": format!("127.1.{service}.{node}"),
                 "Port": 8_080, "Check": {"TTL": "1h", "Status": "passing"},
             });
-            let answer = self
-                .api
-                .put("/v1/agent/service/register", &body, START_LIMIT)
-                .map_err(|error| error.to_string())?;
-            if answer.status != 200 {
-                return Err(format!("a registration has failed: {}", answer.body));
-            }
+            self.api.call("PUT", "/v1/agent/service/register", &body)?;
         }
         Ok(())
     }

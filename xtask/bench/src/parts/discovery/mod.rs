@@ -29,7 +29,7 @@ impl Product for WithAdapters {
     fn command(lab: &Lab, members: &[Addresses], place: usize, name: &str) -> Command {
         let api = members[place].api;
         let mut command = Kenger::command(lab, members, place, name);
-        command.args(["--adapters=consul,nacos", "--dns-zones=consul"]);
+        command.args(["--adapters=consul,nacos,prometheus", "--dns-zones=consul"]);
         command.arg(format!("--listen-nacos-grpc={}", grpc_address(api)));
         command.arg(format!("--listen-dns={}", dns_address(api)));
         command

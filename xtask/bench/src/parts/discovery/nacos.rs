@@ -7,6 +7,7 @@ use kenger_grpc::{Channel, frame, request};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
+use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -67,8 +68,11 @@ pub(crate) fn train(address: SocketAddr) -> Result<(), String> {
 
 /// The clients end with their runtime.
 fn block_on<T>(measuring: impl Future<Output = Result<T, Error>>) -> Result<T, String> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| error.to_string())?.block_on(measuring).map_err(|error| error.to_string())
+    runtime()?.block_on(measuring).map_err(|error| error.to_string())
+}
+
+fn runtime() -> Result<Runtime, String> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())
 }
 
 /// Measures the memory of connections and their sessions, without instances or subscriptions.
@@ -157,6 +161,24 @@ async fn concurrently<T: Send + 'static, F: Future<Output = Result<T, Error>> + 
     }
     results.sort_by_key(|(number, _)| *number);
     results.into_iter().map(|(_, result)| result).collect()
+}
+
+/// One connection, for callers without a runtime.
+pub(crate) struct BlockingClient {
+    client: Client,
+    runtime: Runtime,
+}
+
+impl BlockingClient {
+    pub(crate) fn connect(address: SocketAddr) -> Result<Self, String> {
+        let runtime = runtime()?;
+        let client = runtime.block_on(Client::connect(address, 0, mpsc::unbounded_channel().0));
+        Ok(Self { client: client.map_err(|error| error.to_string())?, runtime })
+    }
+
+    pub(crate) fn call(&self, kind: &str, body: Value) -> Result<(), String> {
+        self.runtime.block_on(self.client.call(kind, body)).map_err(|error| format!("{kind}: {error}"))
+    }
 }
 
 #[derive(Clone)]

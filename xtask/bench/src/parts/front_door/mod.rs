@@ -238,7 +238,12 @@ pub(crate) fn create_certificate(lab: &Lab) -> Result<[PathBuf; 2], String> {
         "-pkeyopt",
         "ec_paramgen_curve:P-256",
     ]);
-    openssl.args(["-subj", &format!("/CN={host}"), "-addext", &format!("subjectAltName=DNS:{host}")]);
+    openssl.args([
+        "-subj",
+        &format!("/CN={host}"),
+        "-addext",
+        &format!("subjectAltName=DNS:{host},IP:127.0.0.1"),
+    ]);
     openssl.args(["-addext", "basicConstraints=critical,CA:FALSE"]);
     output(openssl.arg("-out").arg(&certificate).arg("-keyout").arg(&key))?;
     Ok([certificate, key])
@@ -246,7 +251,7 @@ pub(crate) fn create_certificate(lab: &Lab) -> Result<[PathBuf; 2], String> {
 
 /// Raises the limit of open files for this process and those that it starts. Returns the number of client connections that
 /// the gateway then accepts: it keeps a file free for the node connection of each.
-fn raise_connection_limit() -> Result<usize, String> {
+pub(crate) fn raise_connection_limit() -> Result<usize, String> {
     let failed = |error| format!("the limit of open files cannot be raised: {error}");
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).map_err(failed)?;
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map_err(failed)?;
