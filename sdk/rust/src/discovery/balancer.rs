@@ -8,6 +8,9 @@ use std::sync::Arc;
 use kenger_types::standing::{Standing, Standings};
 use kenger_types::{Namespace, Node, NodeStatus, Share};
 
+/// After this many excluded nodes in a row, the others of the pool are listed.
+const DRAWS_MAX: usize = 4;
+
 /// Only the nodes with the lowest rank serve. Unlike a gateway, a client has no health checks that could show that an
 /// offline node is alive, so it prefers any online one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,9 +47,43 @@ impl<'a> Candidate<'a> {
     }
 }
 
-/// The nodes that serve, with the cumulative sums of their parts of the picks.
-#[derive(Debug, Default)]
-pub(super) struct Balancer(Vec<(f64, Arc<Node>)>);
+/// Items with the cumulative sums of their weights.
+#[derive(Debug)]
+struct Weighted<T>(Vec<(f64, T)>);
+
+impl<T> Weighted<T> {
+    fn new(items: impl Iterator<Item = (f64, T)>) -> Self {
+        let mut sum = 0.0;
+        let bounds = items.map(|(weight, item)| {
+            sum += weight;
+            (sum, item)
+        });
+        Self(bounds.collect())
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (f64, &T)> {
+        self.0.iter().enumerate().map(|(index, (end, item))| (end - self.start(index), item))
+    }
+
+    fn start(&self, index: usize) -> f64 {
+        index.checked_sub(1).map_or(0.0, |before| self.0[before].0)
+    }
+
+    /// Returns the item at a `point` from 0 to 1, and where the point lies within that item's part.
+    fn pick(&self, point: f64) -> Option<(&T, f64)> {
+        let ((total, _), others) = self.0.split_last()?;
+        let position = point * total;
+        let index = others.partition_point(|(end, _)| *end <= position);
+
+        let start = self.start(index);
+        let (end, item) = &self.0[index];
+        Some((item, (position - start) / (end - start)))
+    }
+}
+
+/// The nodes that serve, in pools that each have a share of the picks.
+#[derive(Debug)]
+pub(super) struct Balancer(Weighted<Weighted<Arc<Node>>>);
 
 impl Balancer {
     pub(super) fn new<'a>(
@@ -61,24 +98,37 @@ impl Balancer {
         let best = candidates.iter().map(|it| it.rank).min();
         candidates.retain(|it| Some(it.rank) == best);
 
-        let mut pool_weights = BTreeMap::<_, f64>::new();
+        let mut pools = BTreeMap::<_, Vec<_>>::new();
         for candidate in &candidates {
-            *pool_weights.entry(candidate.pool).or_default() += f64::from(candidate.weight);
+            pools.entry(candidate.pool).or_default().push(candidate);
         }
-
-        let mut sum = 0.0;
-        let bounds = candidates.iter().map(|it| {
-            sum += f64::from(it.share.get()) * f64::from(it.weight) / pool_weights[&it.pool];
-            (sum, Arc::clone(it.node))
-        });
-        Self(bounds.collect())
+        Self(Weighted::new(pools.into_values().map(|pool| {
+            let nodes = pool.iter().map(|it| (f64::from(it.weight), Arc::clone(it.node)));
+            (f64::from(pool[0].share.get()), Weighted::new(nodes))
+        })))
     }
 
     /// Returns the node at a `point` from 0 to 1.
     pub(super) fn pick(&self, point: f64) -> Option<Arc<Node>> {
-        let ((total, last), others) = self.0.split_last()?;
-        let index = others.partition_point(|(bound, _)| *bound <= point * total);
-        Some(Arc::clone(others.get(index).map_or(last, |(_, node)| node)))
+        let (pool, point) = self.0.pick(point)?;
+        pool.pick(point).map(|(node, _)| Arc::clone(node))
+    }
+
+    /// Picks a pool, and in it a node that is not excluded. Returns `None` if that pool has none: its share must then go to
+    /// others, perhaps of another rank.
+    pub(super) fn pick_except(
+        &self,
+        is_excluded: impl Fn(&Node) -> bool,
+        mut random: impl FnMut() -> f64,
+    ) -> Option<Arc<Node>> {
+        let (pool, _) = self.0.pick(random())?;
+        let drawn = (0..DRAWS_MAX).filter_map(|_| pool.pick(random())).find(|(node, _)| !is_excluded(node));
+        if let Some((node, _)) = drawn {
+            return Some(Arc::clone(node));
+        }
+
+        let rest = Weighted::new(pool.iter().filter(|(_, node)| !is_excluded(node)));
+        rest.pick(random()).map(|(node, _)| Arc::clone(node))
     }
 }
 
@@ -122,6 +172,25 @@ mod tests {
             node["status"] = json!("offline");
         }
         serde_json::from_value(node).unwrap()
+    }
+
+    #[test]
+    fn a_pool_keeps_its_share_when_most_of_its_weight_is_excluded() {
+        let nodes =
+            [(1, "v1", 1_000), (2, "v1", 1), (3, "v1", 3), (4, "v2", 1)].map(|(port, version, weight)| {
+                node(&json!({"port": port, "version": version, "weight": weight}))
+            });
+        let namespace = namespace(&json!({"shares": {"v1": 80, "v2": 20}}));
+        let balancer = Balancer::new(Some(&namespace), &Standings::default(), nodes.iter());
+        let mut random = fastrand::Rng::with_seed(1);
+
+        let mut picks = [0_u32; 5];
+        for _ in 0..PICKS {
+            let picked = balancer.pick_except(|node| node.port.get() == 1, || random.f64()).unwrap();
+            picks[usize::from(picked.port.get())] += 1;
+        }
+        assert_eq!(picks.map(|count| (count + 250) / 500 * 5), [0, 0, 20, 60, 20]);
+        assert!(balancer.pick_except(|node| node.port.get() < 4, || 0.0).is_none());
     }
 
     #[test]

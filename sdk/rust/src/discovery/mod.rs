@@ -119,8 +119,7 @@ impl Discovery {
         self.view()?.pick()
     }
 
-    /// Picks as if the nodes with these addresses did not exist, for a retry after a failed connection. Takes time in
-    /// proportion to the number of nodes.
+    /// Picks as if the nodes with these addresses did not exist, for a retry after a failed connection.
     pub fn pick_except(&self, excluded: &[Arc<Node>]) -> Option<Arc<Node>> {
         self.view()?.pick_except(excluded)
     }

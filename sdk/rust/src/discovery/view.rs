@@ -100,7 +100,9 @@ impl NamespaceView {
     pub(super) fn pick_except(&self, excluded: &[Arc<Node>]) -> Option<Arc<Node>> {
         let is_excluded =
             |node: &Node| excluded.iter().any(|it| it.host == node.host && it.port == node.port);
-        Balancer::new(self.namespace(), &self.standings, self.nodes().filter(|node| !is_excluded(node)))
-            .pick(fastrand::f64())
+        self.balancer.pick_except(is_excluded, fastrand::f64).or_else(|| {
+            let others = self.nodes().filter(|node| !is_excluded(node));
+            Balancer::new(self.namespace(), &self.standings, others).pick(fastrand::f64())
+        })
     }
 }
