@@ -30,7 +30,10 @@ pub enum ProposeError {
     #[error("the member is stopping; ask another one")]
     Stopping,
     /// Not every member could read the command. Nothing was done. Never sent between members.
-    #[error("a member still runs an earlier release; upgrade all members, then try again")]
+    #[error(
+        "this needs the data format of the current release, which takes effect once all members have run it at the same time; \
+         upgrade, start or remove the others, then try again"
+    )]
     Unsupported,
 }
 

@@ -28,6 +28,7 @@ JUNK = {
 BODIES = [
     ("POST", "/api/config/add", '{"key": "new", "value_type": "json", "value": JUNK}'),
     ("POST", "/api/config/update", '{"key": "k", "value_type": "json", "value": JUNK}'),
+    ("POST", "/api/config/batch", '{"put": [{"key": "k", "value_type": "json", "value": JUNK}]}'),
     ("POST", "/api/upstream/node/register", '{"ns": "a", "host": "127.0.0.1", "port": 1, "metadata": JUNK}'),
     ("POST", "/api/resource/batch", '{"put": [{"kind": "policy", "name": "a", "spec": {"checks": JUNK}}]}'),
     ("POST", "/v3/discovery:endpoints", '{"resource_names": JUNK}'),
@@ -102,6 +103,12 @@ def test_a_batch_of_8_mb_is_rejected_cheaply(member, resources, objects):
     spec = {"checks": [{"a": 0}] * objects}
     put = [{"kind": "policy", "name": f"p{number}", "spec": spec} for number in range(resources)]
     member.check_rejection("POST", "/api/resource/batch", json.dumps({"put": put}))
+
+
+@pytest.mark.parametrize(("keys", "value"), [(170_000, 0), (30, [{"a": 0}] * 25_000)], ids=["keys", "objects"])
+def test_a_batch_of_the_configuration_of_8_mb_is_rejected_cheaply(member, keys, value):
+    put = [{"key": "k", "value_type": "json", "value": value}] * keys
+    member.check_rejection("POST", "/api/config/batch", json.dumps({"put": put}))
 
 
 def test_stalled_readers_hold_bounded_memory_and_lock_nobody_out(member):

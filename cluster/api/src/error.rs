@@ -143,9 +143,10 @@ impl From<Rejection> for HttpError {
             | Rejection::Rollout(_)
             | Rejection::Resource(_) => (ErrorCode::Conflict, ""),
             Rejection::NamespaceExists(_) => (ErrorCode::NamespaceExists, ""),
-            Rejection::RevisionMismatch { .. } | Rejection::ResourceChanged { .. } => {
-                (ErrorCode::RevisionMismatch, "")
-            }
+            Rejection::ConfigBatchTooLarge(_) => (ErrorCode::PayloadTooLarge, ""),
+            Rejection::RevisionMismatch { .. }
+            | Rejection::ResourceChanged { .. }
+            | Rejection::ConfigChanged { .. } => (ErrorCode::RevisionMismatch, ""),
         };
         Self::new(code, format!("{rejection}{hint}"))
     }

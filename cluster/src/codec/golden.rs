@@ -12,8 +12,8 @@ use bincode::Options;
 use kenger_state::audit::{AuditEvent, Retention};
 use kenger_state::outbox::EventId;
 use kenger_state::{
-    Actor, ClientActor, Command, Declared, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal,
-    ResourceWrite, RolloutAction, RolloutReason, Schema, SeenRollout, State,
+    Actor, ClientActor, Command, ConfigWrite, Declared, NamespaceKey, NodeEpoch, NodePatch, NodeSpec,
+    Proposal, ResourceWrite, RolloutAction, RolloutReason, Schema, SeenRollout, State,
 };
 use kenger_types::api::NodeAddress;
 use kenger_types::config::{ConfigValue, ValueType};
@@ -199,7 +199,15 @@ fn release_commands() -> Vec<Command> {
             rollout: Revision(300),
             paths: ["GET /old".to_owned()].into(),
         },
+        write_config(),
     ]
+}
+
+fn write_config() -> Command {
+    let value = ConfigValue::new(ValueType::Str, &"shop".into()).unwrap();
+    let put = ConfigWrite::put(&"db.user".parse().unwrap(), &value, Some(&"of the shop".parse().unwrap()));
+    let delete = ConfigWrite::delete(&"shop.limits".parse().unwrap());
+    Command::WriteConfig { writes: vec![ConfigWrite { if_revision: Some(Revision(0)), ..put }, delete] }
 }
 
 /// Has each scope and each visibility.
@@ -435,6 +443,7 @@ fn stored() -> Vec<Sample> {
         snapshot_body(Schema::V7),
         snapshot_body(Schema::V8),
         Sample::new("entry_start_rollback", Kind::LogEntry, &entry(start_rollback())),
+        snapshot_body(Schema::V9),
     ]);
     samples
 }

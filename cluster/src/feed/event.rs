@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use kenger_state::{Applied, ConfigEffect, ResourceEffect, State};
+use kenger_state::{Applied, ConfigEffect, ConfigRecord, ResourceEffect, State};
 use kenger_types::feed::{self, Change, NamespaceExtension, NamespaceExtensions};
 use kenger_types::{Node, NodeId, Revision, Split};
 
@@ -21,7 +21,7 @@ pub struct FeedEvent {
     pub revision: Revision,
     /// Subscribers apply the changes in this order.
     pub changes: Vec<Change>,
-    pub config: Option<ConfigEffect>,
+    pub config: Vec<ConfigEffect>,
     /// Only those of public kinds.
     pub resources: Vec<ResourceEffect>,
     /// Completes the namespaces in `changes`.
@@ -32,7 +32,7 @@ pub struct FeedEvent {
 }
 
 impl FeedEvent {
-    pub fn new(revision: Revision, changes: Vec<Change>, config: Option<ConfigEffect>) -> Self {
+    pub fn new(revision: Revision, changes: Vec<Change>, config: Vec<ConfigEffect>) -> Self {
         Self {
             revision,
             changes,
@@ -73,7 +73,8 @@ impl FeedEvent {
 
     /// Returns whether the filter selects all changes.
     pub fn is_wanted_whole(&self, filter: &FeedFilter) -> bool {
-        self.config.is_some() == filter.is_config()
+        self.config.is_empty() != filter.is_config()
+            && self.config.iter().all(|effect| filter.wants_key(&effect.record().key))
             && self.changes.iter().all(|change| filter.wants(change.namespace()))
             && self.resources.iter().all(|effect| filter.wants_resource(effect.record()))
             && self.resources.iter().all(|effect| filter.shows_whole(effect.record()))
@@ -83,15 +84,14 @@ impl FeedEvent {
     /// so they need every event.
     pub fn is_wanted(&self, filter: &FeedFilter) -> bool {
         filter.is_all()
-            || self.config.as_ref().is_some_and(|effect| filter.wants_key(&effect.record().key))
+            || self.config.iter().any(|effect| filter.wants_key(&effect.record().key))
             || self.changes.iter().any(|change| filter.wants(change.namespace()))
             || self.resources.iter().any(|effect| filter.wants_resource(effect.record()))
     }
 
     /// Estimates the memory that the event and its encoding need.
     pub(super) fn estimated_bytes(&self) -> usize {
-        let json = self.config.as_ref().map(|effect| effect.record().value.json());
-        let config = json.map_or(0, |json| ENCODED_CHANGE_BYTES + 2 * json.len());
+        let config: usize = self.config.iter().map(config_bytes).sum();
         let extensions: usize = self.namespace_extensions.values().map(extension_bytes).sum();
         let resources: usize = self.resources.iter().map(resource_bytes).sum();
         let changes: usize = self.changes.iter().map(estimated_bytes_of).sum();
@@ -112,6 +112,11 @@ fn estimated_bytes_of(change: &Change) -> usize {
         Change::NodeDeleted { ns, host, .. } => ns.as_str().len() + host.as_str().len(),
     };
     size_of::<Change>() + ENCODED_CHANGE_BYTES + texts
+}
+
+fn config_bytes(effect: &ConfigEffect) -> usize {
+    let ConfigRecord { key, value, description, .. } = &**effect.record();
+    ENCODED_CHANGE_BYTES + 2 * ConfigRecord::bytes_of(key, value, description)
 }
 
 fn resource_bytes(effect: &ResourceEffect) -> usize {

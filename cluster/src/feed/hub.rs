@@ -145,7 +145,7 @@ impl Drop for Hub {
 
 /// Each stream and long poll checks its token after such a change, so ordinary ones must not count.
 fn may_affect_access(applied: &Applied) -> bool {
-    applied.config.as_ref().is_some_and(|effect| effect.record().key.as_str() == API_TOKENS)
+    applied.config.iter().any(|effect| effect.record().key.as_str() == API_TOKENS)
         || applied.resources.iter().any(|effect| !effect.record().descriptor.visibility.is_public())
 }
 

@@ -35,17 +35,14 @@ impl Topic {
             .collect()
     }
 
+    /// Leaves out the key prefixes, of which a batch has too many.
     fn of_event(event: &FeedEvent) -> impl Iterator<Item = Self> {
         let namespaces = event.changes.iter().map(|change| Self::Namespace(change.namespace().clone()));
         let resources = event.resources.iter().map(|effect| match effect.record().owner() {
             Some(ns) => Self::Namespace(ns.clone()),
             None => Self::Kind(effect.record().key.kind.clone()),
         });
-        let keys = event.config.iter().map(|effect| effect.record().key.as_str());
-        let prefixes = keys.flat_map(|key| (0..=key.len()).filter_map(|end| key.get(..end)));
-
-        let prefixes = prefixes.map(|prefix| Self::KeyPrefix(prefix.into()));
-        [Self::Everything].into_iter().chain(namespaces).chain(resources).chain(prefixes)
+        [Self::Everything].into_iter().chain(namespaces).chain(resources)
     }
 }
 
@@ -111,7 +108,9 @@ impl Interests {
     pub(super) fn dispatch(&mut self, events: &[Arc<FeedEvent>]) -> Vec<Arc<Notify>> {
         let mut first_revisions = BTreeMap::new();
         for event in events {
-            for topic in Topic::of_event(event) {
+            let prefixes =
+                event.config.iter().flat_map(|effect| self.watched_prefixes(effect.record().key.as_str()));
+            for topic in Topic::of_event(event).chain(prefixes) {
                 first_revisions.entry(topic).or_insert(event.revision);
             }
             self.dispatched = event.revision;
@@ -126,6 +125,23 @@ impl Interests {
             }
         }
         due
+    }
+
+    /// Returns the prefixes of a key that have subscribers.
+    fn watched_prefixes(&self, key: &str) -> Vec<Topic> {
+        let mut found = Vec::new();
+        let mut longest = Some(key);
+        // Whatever sorts between a prefix and the key starts with that prefix, so no longer one is skipped.
+        while let Some(rest) = longest
+            && let Some((topic @ Topic::KeyPrefix(before), _)) =
+                self.by_topic.range(..=(Topic::KeyPrefix(rest.into()), SubscriberId(u64::MAX))).next_back()
+        {
+            let common = rest.bytes().zip(before.bytes()).take_while(|(ours, theirs)| ours == theirs).count();
+            let is_prefix = common == before.len();
+            found.extend(is_prefix.then(|| topic.clone()));
+            longest = common.checked_sub(is_prefix.into()).map(|end| &rest[..rest.floor_char_boundary(end)]);
+        }
+        found
     }
 
     /// Continues after `newest`, when the events before it are unknown. Any of them may concern anyone.

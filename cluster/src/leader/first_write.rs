@@ -48,15 +48,19 @@ impl FirstWrite {
     /// # Errors
     /// It is not reached in time.
     pub(crate) async fn wait_for_floor(&self) -> Result<(), ProposeError> {
-        if !self.is_held() {
+        if self.reaches(Schema::FLOOR).await {
             return Ok(());
         }
+        Err(ProposeError::NoLeader(format!("the data format is not {} yet", Schema::FLOOR)))
+    }
 
-        let mut schema = self.schema.clone();
-        match timeout(FIRST_WRITE_WAIT, schema.wait_for(|schema| *schema >= Schema::FLOOR)).await {
-            Ok(Ok(_)) => Ok(()),
-            _ => Err(ProposeError::NoLeader(format!("the data format is not {} yet", Schema::FLOOR))),
+    /// Waits for a schema. Returns false if it is not reached in time.
+    pub(crate) async fn reaches(&self, needed: Schema) -> bool {
+        if self.state().schema() >= needed {
+            return true;
         }
+        let mut schema = self.schema.clone();
+        matches!(timeout(FIRST_WRITE_WAIT, schema.wait_for(|schema| *schema >= needed)).await, Ok(Ok(_)))
     }
 
     /// Waits for the floor, and for the CA, whose pin the first tokens need. Returns after a timeout without them.

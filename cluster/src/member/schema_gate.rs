@@ -19,8 +19,11 @@ impl Parts {
             return Ok(());
         }
 
-        // The cluster may have a newer schema than this member has applied.
+        // The leader may be about to raise the schema, or this member may not have applied that yet.
         self.first_write.wait().await;
+        if needed > Schema::FLOOR && self.first_write.reaches(needed).await {
+            return Ok(());
+        }
         match self.reader.barrier().await {
             Ok(()) | Err(ReadError::Behind(_)) if needed <= current() => Ok(()),
             Ok(()) => Err(ProposeError::Unsupported),

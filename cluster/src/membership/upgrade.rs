@@ -18,10 +18,10 @@ use crate::leader::{FirstWrite, LeadTerm, Proposer};
 use crate::peer::{MemberReport, release_numbers};
 
 /// The first release (major, minor) that understands a schema, from the floor on.
-const RELEASES: [(Schema, (u64, u64)); 1] = [(Schema::V8, (0, 8))];
+const RELEASES: [(Schema, (u64, u64)); 2] = [(Schema::V8, (0, 8)), (Schema::V9, (0, 13))];
 
-/// Interval between checks of the members' releases.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval between checks of the members' releases. A write that needs the next schema waits longer than this.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The same below the floor, where writes wait.
 const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -45,6 +45,7 @@ impl Upgrade {
         let mut logged = String::new();
         while self.first_write.state().schema() < Schema::NEWEST {
             let term = *lead.borrow_and_update();
+            let was_held = self.first_write.is_held();
             if let Some(term) = term {
                 let obstacles = self.raise(term).await;
                 if !obstacles.is_empty() && obstacles != logged {
@@ -53,6 +54,9 @@ impl Upgrade {
                 }
             }
             let is_held = self.first_write.is_held();
+            if was_held && !is_held {
+                continue;
+            }
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = lead.changed() => if changed.is_err() { return },
@@ -104,7 +108,8 @@ mod tests {
         for (release, schema) in [
             ("0.7.0", None),
             ("0.10.0-rc.1", Some(Schema::V8)),
-            ("1.0.0", Some(Schema::V8)),
+            ("0.12.1", Some(Schema::V8)),
+            ("1.0.0", Some(Schema::V9)),
             ("unknown", None),
         ] {
             assert_eq!(understood_by(release), schema, "{release}");

@@ -198,6 +198,7 @@ fn outcomes() -> Vec<(String, Response)> {
         Output::Replaces(vec![ClusterId(0xab << 120)]),
         config,
         Output::Resources(vec![Arc::clone(&resource)]),
+        Output::ConfigKeys(vec!["db.user".parse().unwrap()]),
     ];
     assert_complete::<Output>(outputs.len());
     let rejections = vec![
@@ -217,6 +218,8 @@ fn outcomes() -> Vec<(String, Response)> {
         Rejection::Resource("why".to_owned()),
         Rejection::Undo { revision: Revision(300), reason: "why".to_owned() },
         Rejection::StaticNode("db/192.0.2.7:5432".to_owned()),
+        Rejection::ConfigChanged { key: "db.user".to_owned(), current: Revision(0), expected: Revision(300) },
+        Rejection::ConfigBatchTooLarge(5 << 20),
     ];
     assert_complete::<Rejection>(rejections.len());
     let errors = vec![

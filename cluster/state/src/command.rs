@@ -21,6 +21,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::actor::Actor;
 use crate::audit::{AuditEvent, Retention};
+use crate::config_write::ConfigWrite;
 use crate::outbox::EventId;
 pub use crate::record::Declared;
 use crate::record::{AddressClaim, NodeRecord};
@@ -191,6 +192,8 @@ pub enum Command {
     AcceptPaths { ns_id: NamespaceId, rollout: Revision, paths: BTreeSet<String> },
     /// Replaces the diverted paths of a namespace's active rollout, if it has this id.
     DivertPaths { ns_id: NamespaceId, rollout: Revision, paths: BTreeSet<String> },
+    /// Puts and deletes configuration entries atomically. Putting what is stored or deleting a missing entry changes nothing.
+    WriteConfig { writes: Vec<ConfigWrite> },
 }
 
 /// A rollout in a certain step and state.
@@ -354,6 +357,7 @@ impl Command {
             | Command::Declare { .. } => Schema::V4,
             Command::Displace { .. } | Command::AcceptPaths { .. } => Schema::V5,
             Command::DivertPaths { .. } => Schema::V6,
+            Command::WriteConfig { .. } => Schema::V9,
         }
     }
 
@@ -414,6 +418,7 @@ impl Command {
             Command::Displace { .. } => "displace",
             Command::AcceptPaths { .. } => "accept_paths",
             Command::DivertPaths { .. } => "divert_paths",
+            Command::WriteConfig { .. } => "write_config",
         }
     }
 }

@@ -11,6 +11,7 @@ mod actor;
 mod apply;
 pub mod audit;
 pub mod command;
+mod config_write;
 pub mod outbox;
 pub mod outcome;
 pub mod record;
@@ -26,6 +27,7 @@ pub use command::{
     Command, Declared, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal, RolloutAction, RolloutReason,
     SeenRollout,
 };
+pub use config_write::ConfigWrite;
 pub use outcome::{Applied, ConfigEffect, LeaseEffect, Output, Rejection};
 pub use record::{AddressClaim, ConfigRecord, NamespaceRecord, NodeRecord};
 pub use resource::{ResourceEffect, ResourceRecord, ResourceWrite, Typed};

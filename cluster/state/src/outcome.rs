@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use kenger_types::config::ConfigChange;
 use kenger_types::feed::Change;
+use kenger_types::limits::CONFIG_BATCH_MAX_BYTES;
 use kenger_types::resource::ResourceKey;
-use kenger_types::{ClusterId, NamespaceName, NodeId, Revision, TtlSeconds};
+use kenger_types::{ClusterId, ConfigKey, NamespaceName, NodeId, Revision, TtlSeconds};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -18,14 +19,14 @@ use crate::schema::Schema;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
     /// The revision after the command. It grows by one if the command [has changes](Self::has_changes), and otherwise stays the same,
-    /// except that [`Upgrade`](crate::Command::Upgrade) moves it to the leader's clock.
+    /// except that [`Upgrade`](crate::Command::Upgrade) may move it to the leader's clock.
     pub revision: Revision,
     /// The answer to the client that sent the command.
     pub result: Result<Output, Rejection>,
     /// For subscribers of the feed, who apply them in this order.
     pub changes: Vec<Change>,
     /// For subscribers to the configuration.
-    pub config: Option<ConfigEffect>,
+    pub config: Vec<ConfigEffect>,
     /// Changes of resources, including secret ones.
     pub resources: Vec<ResourceEffect>,
     /// For the leader's leases.
@@ -36,7 +37,7 @@ impl Applied {
     /// Returns whether the command made a revision.
     pub fn has_changes(&self) -> bool {
         !self.changes.is_empty()
-            || self.config.is_some()
+            || !self.config.is_empty()
             || self.resources.iter().any(ResourceEffect::has_revision)
     }
 }
@@ -64,6 +65,8 @@ pub enum Output {
     Config(Arc<ConfigRecord>),
     /// One record for each put of a batch.
     Resources(#[serde(with = "crate::since::v4")] Vec<Arc<ResourceRecord>>),
+    /// The keys that a batch has changed.
+    ConfigKeys(#[serde(with = "crate::since::v9")] Vec<ConfigKey>),
 }
 
 /// A change of one configuration entry.
@@ -153,6 +156,20 @@ pub enum Rejection {
     },
     #[error("{0} is a static node; only a token with the role admin may replace, drain or remove it")]
     StaticNode(#[serde(with = "crate::since::v4")] String),
+    #[error(
+        "{key:?} has changed: if_revision is {expected}, but mod_revision is {current}; read it and try again"
+    )]
+    ConfigChanged {
+        #[serde(with = "crate::since::v9")]
+        key: String,
+        /// 0 if the entry does not exist.
+        current: Revision,
+        expected: Revision,
+    },
+    #[error(
+        "with the values that it replaces, a batch must have at most {CONFIG_BATCH_MAX_BYTES} bytes, not {0}; split it"
+    )]
+    ConfigBatchTooLarge(#[serde(with = "crate::since::v9")] u64),
 }
 
 fn namespace(key: &NamespaceKey) -> String {

@@ -28,11 +28,13 @@ pub enum Schema {
     V7,
     /// Release 0.8: a namespace records whether its last rollout is a rollback.
     V8,
+    /// Release 0.13: one command changes several configuration entries.
+    V9,
 }
 
 impl Schema {
     /// The newest schema that this release knows.
-    pub const NEWEST: Self = Self::V8;
+    pub const NEWEST: Self = Self::V9;
 
     /// The oldest schema at which a cluster accepts writes. Every member understands it, so a leader raises an older state
     /// to it without asking. Older rules only replay stored entries.
@@ -49,6 +51,7 @@ impl Schema {
             Schema::V6 => 6,
             Schema::V7 => 7,
             Schema::V8 => 8,
+            Schema::V9 => 9,
         }
     }
 
@@ -63,6 +66,7 @@ impl Schema {
             6 => Some(Schema::V6),
             7 => Some(Schema::V7),
             8 => Some(Schema::V8),
+            9 => Some(Schema::V9),
             _ => None,
         }
     }
@@ -79,6 +83,7 @@ impl fmt::Display for Schema {
             Schema::V6 => "v6",
             Schema::V7 => "v7",
             Schema::V8 => "v8",
+            Schema::V9 => "v9",
         })
     }
 }

@@ -31,7 +31,14 @@ impl Serialize for State {
         since::needs(self.schema);
         match self.schema {
             Schema::V1 => Registered(self).serialize(serializer),
-            Schema::V2 | Schema::V3 | Schema::V4 | Schema::V5 | Schema::V6 | Schema::V7 | Schema::V8 => {
+            Schema::V2
+            | Schema::V3
+            | Schema::V4
+            | Schema::V5
+            | Schema::V6
+            | Schema::V7
+            | Schema::V8
+            | Schema::V9 => {
                 let mut fields = serializer.serialize_struct("StoredStateV2", 11)?;
                 fields.serialize_field("registered", &Registered(self))?;
                 fields.serialize_field("age_ms", &self.age.ms)?;
@@ -255,7 +262,8 @@ impl<'de> Deserialize<'de> for State {
             | Schema::V5
             | Schema::V6
             | Schema::V7
-            | Schema::V8) => reader.read_v2(schema, StoredStateV2::deserialize(deserializer)?),
+            | Schema::V8
+            | Schema::V9) => reader.read_v2(schema, StoredStateV2::deserialize(deserializer)?),
         };
         read.map_err(D::Error::custom)?;
         Ok(reader.state)

@@ -27,7 +27,7 @@ use hyper::body::Incoming;
 use kenger_net::proxied;
 use kenger_sdk::{Client, Endpoint};
 use kenger_types::address::is_local_host;
-use kenger_types::api::{header, path};
+use kenger_types::api::{body_max_bytes, header, path};
 use kenger_types::limits::{BODY_MAX_BYTES, WAIT_MAX_MS};
 use kenger_types::{ApiError, ErrorCode};
 use serde::de::IgnoredAny;
@@ -41,6 +41,7 @@ use crate::discovery::FeedStatus;
 
 /// Larger bodies need one of a few places, because clients without a token can send them, too.
 const SMALL_BODY_BYTES: u64 = 64 << 10;
+/// Of [`BODY_MAX_BYTES`] each. A batch counts as several.
 const LARGE_BODIES_MAX: usize = 32;
 /// The body of a request must arrive within this time.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -165,8 +166,11 @@ impl RegistryApi {
             adapters::add_default_token(&mut head, from.to_canonical(), token);
         }
         let is_large = body.size_hint().upper().is_none_or(|bytes| bytes > SMALL_BODY_BYTES);
-        let _large_body = is_large.then(|| self.large_bodies.try_acquire().map_err(busy)).transpose()?;
-        let body = receive(body).await?;
+        let max_bytes = body_max_bytes(head.uri.path());
+        let permits = u32::try_from(max_bytes / BODY_MAX_BYTES).unwrap_or(u32::MAX);
+        let _large_body =
+            is_large.then(|| self.large_bodies.try_acquire_many(permits).map_err(busy)).transpose()?;
+        let body = receive(body, max_bytes).await?;
         // Not earlier: a client that sends its body slowly must not take the place of another one.
         let acquire = |places: &Arc<Semaphore>| Arc::clone(places).try_acquire_owned().map_err(busy);
         let stream_permit = is_stream(&head).then(|| acquire(&self.stream_places)).transpose()?;
@@ -281,13 +285,12 @@ fn mark_if_remote(headers: &mut HeaderMap, client: IpAddr) {
     }
 }
 
-async fn receive(body: Incoming) -> Result<Bytes, ApiError> {
-    let received = timeout(BODY_TIMEOUT, Limited::new(body, BODY_MAX_BYTES).collect()).await;
+async fn receive(body: Incoming, max_bytes: usize) -> Result<Bytes, ApiError> {
+    let received = timeout(BODY_TIMEOUT, Limited::new(body, max_bytes).collect()).await;
     match received {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) => {
-            let message =
-                format!("the body cannot be read, or has more than {BODY_MAX_BYTES} bytes: {error}");
+            let message = format!("the body cannot be read, or has more than {max_bytes} bytes: {error}");
             Err(ApiError::new(ErrorCode::PayloadTooLarge, message))
         }
         Err(_) => Err(ApiError::invalid("", format!("the body did not arrive within {BODY_TIMEOUT:?}"))),

@@ -86,6 +86,7 @@ impl Counts {
             | Record::Status(_)
             | Record::Membership(_)
             | Record::CatchUp(_)
+            | Record::Batch(_)
             | Record::Overload(_) => {}
         }
     }

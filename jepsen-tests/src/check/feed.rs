@@ -13,7 +13,7 @@ use kenger_types::feed::{Change, ChangeEvent, NodeCause};
 
 use super::finding::{Checker, Finding, FindingBuilder, Problem};
 use crate::history::{
-    Action, CONFIG_WRITERS, Event, FeedRevision, Outcome, ParsedHistory, Stream, StreamEvent,
+    Action, BATCHES, CONFIG_WRITERS, Event, FeedRevision, Outcome, ParsedHistory, Stream, StreamEvent,
     TEMPORARY_WATCHERS_FROM, value_of,
 };
 
@@ -49,7 +49,8 @@ impl Checker for Feed {
         if !history.streams.is_empty() {
             finding.applies();
         }
-        let changes_config = history.run.nemeses.iter().any(|name| CONFIG_WRITERS.contains(&name.as_str()));
+        let changes_config = history.run.nemeses.iter().any(|name| CONFIG_WRITERS.contains(&name.as_str()))
+            || history.run.workloads.iter().any(|name| name == BATCHES);
         let (mut cluster, related) = (None, related_clusters(history));
         let mut cursors: HashMap<u32, u64> = HashMap::new();
         for stream in &history.streams {

@@ -5,6 +5,7 @@
 
 mod agreement;
 mod availability;
+mod batches;
 mod coverage;
 mod durability;
 mod feed;
@@ -35,6 +36,7 @@ pub fn all() -> Vec<Box<dyn Checker>> {
         Box::new(heartbeats::Heartbeats),
         Box::new(durability::Durability),
         Box::new(agreement::Agreement),
+        Box::new(batches::Batches),
         Box::new(recovery::Recovery),
         Box::new(tolerance::Tolerance),
         Box::new(majority::Majority),

@@ -21,10 +21,10 @@ pub use node_changes::{Cause, FeedNode, NodeChange, RevisionTimes, node_changes}
 pub use operation::{Action, Answer, Key, Micros, Observed, Operation, Outcome, value_of};
 pub use parsed::{Event, FaultSpan, FeedRevision, ParsedHistory, Stream, StreamEvent};
 pub use record::{
-    BULK, CONFIG_WRITERS, CatchUpRecord, Fault, FeedItem, FeedRecord, HIGH_RTT, HealthRecord,
-    LAGGING_FOLLOWER, LeaderRecord, MONOTONIC_JUMP, MembershipRecord, NARROW_LINKS, PROBE_NAMESPACE, PROBES,
-    Phase, ProcessEvent, ProcessRecord, Proxied, READ_STORM, Record, SLOW_DISKS, SLOW_FSYNC, StateRecord,
-    StatusRecord, TEMPORARY_WATCHERS_FROM,
+    BATCHES, BULK, BatchEvent, BatchOutcome, BatchRecord, CONFIG_WRITERS, CatchUpRecord, Fault, FeedItem,
+    FeedRecord, HIGH_RTT, HealthRecord, LAGGING_FOLLOWER, LeaderRecord, MONOTONIC_JUMP, MembershipRecord,
+    NARROW_LINKS, PROBE_NAMESPACE, PROBES, Phase, ProcessEvent, ProcessRecord, Proxied, READ_STORM, Record,
+    SLOW_DISKS, SLOW_FSYNC, StateRecord, StatusRecord, TEMPORARY_WATCHERS_FROM,
 };
 pub use replica::Replica;
 pub use run::{Floor, Run, Timers};

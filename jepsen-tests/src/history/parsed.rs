@@ -10,8 +10,8 @@ use kenger_types::feed::{BookmarkEvent, Change, ChangeEvent, LeaderEvent, Snapsh
 use super::file::History;
 use super::operation::{Answer, Micros, Operation, Outcome};
 use super::record::{
-    CatchUpRecord, Fault, FeedItem, FeedRecord, HealthRecord, LeaderRecord, MembershipRecord, Phase,
-    ProcessRecord, Proxied, Record, StateRecord, StatusRecord,
+    BatchRecord, CatchUpRecord, Fault, FeedItem, FeedRecord, HealthRecord, LeaderRecord, MembershipRecord,
+    Phase, ProcessRecord, Proxied, Record, StateRecord, StatusRecord,
 };
 use super::run::Run;
 
@@ -34,6 +34,7 @@ pub struct ParsedHistory<'a> {
     pub statuses: Vec<(usize, &'a StatusRecord)>,
     pub membership_changes: Vec<(usize, &'a MembershipRecord)>,
     pub catch_ups: Vec<(usize, &'a CatchUpRecord)>,
+    pub batches: Vec<(usize, &'a BatchRecord)>,
     overloads: Vec<&'a Range<Micros>>,
     /// In the order in which they were opened.
     pub streams: Vec<Stream<'a>>,
@@ -108,6 +109,7 @@ impl<'a> ParsedHistory<'a> {
             statuses: Vec::new(),
             membership_changes: Vec::new(),
             catch_ups: Vec::new(),
+            batches: Vec::new(),
             overloads: Vec::new(),
             streams: Vec::new(),
             revisions: BTreeMap::new(),
@@ -128,6 +130,7 @@ impl<'a> ParsedHistory<'a> {
                 Record::Status(record) => parsed.statuses.push((index, record)),
                 Record::Membership(record) => parsed.membership_changes.push((index, record)),
                 Record::CatchUp(record) => parsed.catch_ups.push((index, record)),
+                Record::Batch(record) => parsed.batches.push((index, record)),
                 Record::Overload(period) => parsed.overloads.push(period),
             }
             parsed.end = parsed.end.max(record.times().1);

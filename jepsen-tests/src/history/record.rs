@@ -18,6 +18,9 @@ pub const PROBES: &str = "probes";
 /// The name of the workload that writes more than a narrow link carries.
 pub const BULK: &str = "bulk";
 
+/// The name of the workload that writes batches of the configuration.
+pub const BATCHES: &str = "batches";
+
 /// The name of the simulation's fault in which a member's monotonic clock jumps ahead while simulated time stands
 /// still.
 pub const MONOTONIC_JUMP: &str = "monotonic-jump";
@@ -61,6 +64,7 @@ pub enum Record {
     Status(StatusRecord),
     Membership(MembershipRecord),
     CatchUp(CatchUpRecord),
+    Batch(BatchRecord),
     /// The test machine gave its processes hardly any CPU time.
     Overload(Range<Micros>),
 }
@@ -80,6 +84,7 @@ impl Record {
             Record::Status(status) => (status.called, status.returned),
             Record::Membership(change) => (change.called, change.returned),
             Record::CatchUp(catch_up) => (catch_up.from, catch_up.until),
+            Record::Batch(batch) => (batch.called, batch.returned),
             Record::Overload(period) => (period.start, period.end),
         }
     }
@@ -272,4 +277,33 @@ pub struct CatchUpRecord {
     pub until: Micros,
     /// The time that the link needs for the missed bytes.
     pub link_time: Micros,
+}
+
+/// A write or an observation of a group of configuration keys, which every batch sets to one value or deletes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BatchRecord {
+    pub called: Micros,
+    pub returned: Micros,
+    pub member: u64,
+    pub event: BatchEvent,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BatchEvent {
+    /// `value` is unique in a run; `None` deletes the keys.
+    Wrote { value: Option<u64>, outcome: BatchOutcome },
+    /// What a read has returned, or a watcher has after an event: each key's value and `mod_revision`, if it exists.
+    Saw { revision: u64, entries: Vec<Option<(u64, u64)>>, is_linearizable: bool },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BatchOutcome {
+    Done {
+        revision: u64,
+    },
+    /// It was rejected, or not sent.
+    NotDone,
+    Unknown,
 }

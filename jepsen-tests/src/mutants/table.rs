@@ -98,6 +98,7 @@ fn entry(mutant: Mutant) -> Entry {
             1,
         ),
         Mutant::SwapResults => (run(&["burst"], &[], 8), LINEARIZABLE, 3),
+        Mutant::PartialBatch => (run(&["batches"], &[], 6), &["batches/mixed"], 1),
         Mutant::ResumeSkipsOne => {
             (run(&["feed"], &[], 20), &["feed/gap", "feed/wrong_resume", "feed/wrong_first_event"], 2)
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::plan::{Backend, MEMBERS, Plan, Store};
 use crate::harness::old_kenger;
-use crate::history::{HIGH_RTT, PROBES, READ_STORM};
+use crate::history::{BATCHES, HIGH_RTT, PROBES, READ_STORM};
 use crate::{nemesis, workload};
 
 /// Workloads, nemeses, members, seconds, preferred network, store.
@@ -59,6 +59,7 @@ const SHORT: &[Entry] = &[
     ("probes", "add-without-quorum", 3, 14, Backend::Netns, Store::Sled),
     // The third fault cuts a restarted follower off from a leader whose predecessors have given way.
     ("probes", "firewall-leader", 5, 60, Backend::Netns, Store::Sled),
+    ("batches,register", "kill-leader,partition-leader,kill-all", 3, 24, Backend::Netns, Store::Sled),
 ];
 
 /// Returns the runs of the short mix, with their places in the list as seeds. The caller sets their
@@ -82,7 +83,7 @@ pub fn short_mix() -> Vec<Plan> {
 /// Returns a random run. The caller sets its directory.
 pub fn random_plan(rng: &mut fastrand::Rng) -> Plan {
     let workloads = workload::all().into_iter().map(|entry| entry.name.to_owned());
-    let workloads: Vec<_> = workloads.filter(|name| name != PROBES).collect();
+    let mut workloads: Vec<_> = workloads.filter(|name| name != PROBES).collect();
     let nemeses = nemesis::all().into_iter().map(|entry| entry.name.to_owned());
     // A storm delays the feed and the harness's own reads, which other workloads and faults rely on.
     let nemeses = nemeses.filter(|name| name != nemesis::UPGRADE && name != READ_STORM);
@@ -98,6 +99,7 @@ pub fn random_plan(rng: &mut fastrand::Rng) -> Plan {
     // Other faults would test the earlier release.
     if nemeses.iter().any(|name| name == nemesis::DURING_UPGRADE) {
         nemeses = vec![nemesis::DURING_UPGRADE.to_owned()];
+        workloads.retain(|name| name != BATCHES);
     }
     let needs_namespaces = nemeses.iter().any(|name| nemesis::needs_namespaces(name));
     if needs_namespaces {

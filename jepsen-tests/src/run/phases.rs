@@ -14,7 +14,7 @@ use crate::actors::{
     Clients, Setup, Testbed, member_process, monitor, monitor_overload, probe_writes, read_state,
 };
 use crate::harness::{Api, ServiceLinks};
-use crate::history::{Floor, PROBES, ProcessEvent, Record, Run, StateRecord, Timers};
+use crate::history::{BATCHES, Floor, PROBES, ProcessEvent, Record, Run, StateRecord, Timers};
 use crate::nemesis::Nemesis;
 use crate::workload::{STOP_LIMIT, Workload};
 
@@ -80,8 +80,9 @@ pub(super) async fn run(plan: &Plan, state: &RunState) -> Result<Vec<String>, Ru
 /// nothing.
 fn floor(plan: &Plan, workloads: &[Box<dyn Workload>], nemeses: &[(String, Box<dyn Nemesis>)]) -> Floor {
     let seconds = plan.time_limit.as_secs();
-    // The requests of probes do not count, so they must not lower the floor for each key.
-    let counted = plan.workloads.iter().zip(workloads).filter(|(name, _)| *name != PROBES);
+    // The requests of probes and batches do not count, so they must not lower the floor for each key.
+    let counted =
+        plan.workloads.iter().zip(workloads).filter(|(name, _)| ![PROBES, BATCHES].contains(&name.as_str()));
     let of_workloads: Vec<_> = counted.map(|(_, workload)| workload.floor(seconds)).collect();
     let mut of_nemeses: Vec<_> = nemeses.iter().map(|(_, nemesis)| nemesis.floor(seconds)).collect();
     let faults = nemeses.iter().map(|(_, nemesis)| nemesis.faults_min(seconds));

@@ -1,5 +1,6 @@
 //! Uses the cluster while nemeses inject faults. Each workload has a file, and an entry in [`all`].
 
+mod batches;
 mod bulk;
 mod burst;
 mod expiry;
@@ -15,7 +16,7 @@ mod traffic;
 
 pub use interface::{Entry, STOP_LIMIT, Workload};
 
-use crate::history::{BULK, PROBES};
+use crate::history::{BATCHES, BULK, PROBES};
 
 /// Returns all workloads.
 pub fn all() -> Vec<Entry> {
@@ -44,6 +45,11 @@ pub fn all() -> Vec<Entry> {
             name: "burst",
             about: "many registrations at the same moment, which are committed and stored together",
             create: || Box::new(burst::Burst),
+        },
+        Entry {
+            name: BATCHES,
+            about: "batches that set or delete a group of configuration keys, with readers and watchers of it",
+            create: || Box::new(batches::Batches),
         },
         Entry {
             name: "expiry",

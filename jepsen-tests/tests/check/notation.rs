@@ -21,6 +21,8 @@
 //! 30-40 status 69                                              the exit code of `kengerctl cluster status`
 //! 30-40 members from=1,2,3 to=1,2 down=2 done lacking=1 undone a change of the voters; all after `to` is optional
 //! 30-40 catch-up 2 link=8                                      member 2 is behind, and its link needs 8 ms
+//! 30-40 batch v=7 done=5                                       or unknown, or notdone; without v, it deletes the keys
+//! 30-40 keys at=6 7@5,7@5,- linearizable                       values with their revisions; - is a missing key
 //! 30-40 overload                                               of the test machine
 //! ```
 
@@ -28,9 +30,9 @@ use std::sync::Arc;
 
 use jepsen_tests::harness::with;
 use jepsen_tests::history::{
-    Action, Answer, CatchUpRecord, Fault, FeedItem, FeedRecord, Floor, HealthRecord, History, Key,
-    LeaderRecord, MembershipRecord, Micros, Observed, Operation, Outcome, Phase, ProcessEvent, ProcessRecord,
-    Proxied, Record, Run, StateRecord, StatusRecord, Timers,
+    Action, Answer, BatchEvent, BatchOutcome, BatchRecord, CatchUpRecord, Fault, FeedItem, FeedRecord, Floor,
+    HealthRecord, History, Key, LeaderRecord, MembershipRecord, Micros, Observed, Operation, Outcome, Phase,
+    ProcessEvent, ProcessRecord, Proxied, Record, Run, StateRecord, StatusRecord, Timers,
 };
 use kenger_types::feed::{BookmarkEvent, Change, ChangeEvent, LeaderEvent, NodeCause, SnapshotEvent};
 use kenger_types::rollout::{Evidence, Rollout, RolloutSettings};
@@ -182,6 +184,9 @@ fn observation((called, returned): (Micros, Micros), words: &[&str]) -> Option<R
             lacking: members("lacking"),
             is_in_effect: words.contains(&"done") && !words.contains(&"undone"),
         }),
+        "batch" | "keys" => {
+            Record::Batch(BatchRecord { called, returned, member: 1, event: batch_event(words)? })
+        }
         "overload" => Record::Overload(called..returned),
         "catch-up" => Record::CatchUp(CatchUpRecord {
             member: words[1].parse().ok()?,
@@ -191,6 +196,24 @@ fn observation((called, returned): (Micros, Micros), words: &[&str]) -> Option<R
         }),
         _ => return None,
     })
+}
+
+fn batch_event(words: &[&str]) -> Option<BatchEvent> {
+    if words[0] == "keys" {
+        let entry = |text: &str| {
+            text.split_once('@').map(|(value, at)| (value.parse().unwrap(), at.parse().unwrap()))
+        };
+        let entries = words[2].split(',').map(entry).collect();
+        let is_linearizable = words.contains(&"linearizable");
+        return Some(BatchEvent::Saw { revision: number(words, "at")?, entries, is_linearizable });
+    }
+
+    let outcome = match number(words, "done") {
+        Some(revision) => BatchOutcome::Done { revision },
+        None if words.contains(&"unknown") => BatchOutcome::Unknown,
+        None => BatchOutcome::NotDone,
+    };
+    Some(BatchEvent::Wrote { value: number(words, "v"), outcome })
 }
 
 fn ids(list: &str) -> Vec<u64> {

@@ -337,3 +337,31 @@ def test_integers_of_64_bits_and_large_floats_are_accepted(config, key):
     assert stored(config, key) == ("json", repr(value))
     config.update_by_key(key, 1, "int")
     assert config.update(entry["id"], 2**63 - 1)["value"] == 2**63 - 1
+
+
+def test_a_batch_keeps_the_types_of_its_values_and_has_conditions(config, key):
+    values = {f"{key}.{kind}": value for kind, value in FIRST_VALUES.items()}
+    done = config.batch(values | {key: 2}, value_types={key: "float"}, if_revision={key: 0})
+    assert [stored(config, name) for name in values] == [(kind, repr(value)) for kind, value in FIRST_VALUES.items()]
+    assert stored(config, key) == ("float", "2.0")
+
+    with pytest.raises(KengerKitError) as raised:
+        config.batch({f"{key}.int": 5}, delete=[key], if_revision={key: done["revision"] - 1})
+    assert (raised.value.error, config.get(f"{key}.int")) == ("revision_mismatch", 1)
+    with pytest.raises(ValueError, match="does not write"):
+        config.batch({key: 3}, if_revision={"other": 0})
+    with pytest.raises(ValidationError, match="64 bits"):
+        config.batch({key: [10**24 + 1]})
+
+    assert config.batch(delete=[key, f"{key}.missing"], if_revision={key: done["revision"]})["changed"] == [key]
+
+
+def test_no_callback_sees_half_of_a_batch(config, key):
+    pair = [f"{key}.user", f"{key}.password"]
+    updates = []
+    with contextlib.closing(config.watch(f"{key}.", updates.append)) as watch:
+        eventually(lambda: updates)
+        for number in range(10):
+            config.batch(dict.fromkeys(pair, number))
+        eventually(lambda: watch.values == updates[-1].values == dict.fromkeys(pair, 9))
+    assert all(update.changed == set(pair) and len(set(update.values.values())) == 1 for update in updates[1:])

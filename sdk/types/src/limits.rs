@@ -62,6 +62,11 @@ pub const CONFIG_VALUE_MAX_DEPTH: usize = 64;
 pub const CONFIG_MAX_ENTRIES: u64 = 10_000;
 /// Size of all configuration entries of a cluster in bytes.
 pub const CONFIG_MAX_BYTES: u64 = 16 << 20;
+/// Number of writes in one batch of the configuration: enough to replace all entries by others.
+pub const CONFIG_BATCH_MAX_WRITES: usize = 20_000;
+/// Size of one such batch, as the sum of [`write_bytes`](crate::api::ConfigBatch::write_bytes). With its author and reason, it must
+/// fit into the 4 MiB of one entry of the audit log. This is a rule of `apply`, so it is fixed for a released schema.
+pub const CONFIG_BATCH_MAX_BYTES: usize = (4 << 20) - (16 << 10);
 /// Length of a resource's name in bytes.
 pub const RESOURCE_NAME_MAX_BYTES: usize = 512;
 /// Size of a resource's spec in bytes, as compact JSON.
@@ -71,8 +76,8 @@ pub const RESOURCE_BATCH_MAX_WRITES: usize = 20_000;
 /// Size of one batch, as the sum of [`write_bytes`](crate::api::ResourceBatch::write_bytes). With its author and reason, a
 /// batch must fit into the 4 MiB of one entry of the Raft log.
 pub const RESOURCE_BATCH_MAX_BYTES: usize = (4 << 20) - (16 << 10);
-/// Size of the body of `resource/batch` in bytes, instead of [`BODY_MAX_BYTES`].
-pub const RESOURCE_BATCH_BODY_MAX_BYTES: usize = 8 << 20;
+/// Size of the body of `resource/batch` and `config/batch` in bytes, instead of [`BODY_MAX_BYTES`].
+pub const BATCH_BODY_MAX_BYTES: usize = 8 << 20;
 /// Number of resource kinds that one watch follows.
 pub const FILTER_MAX_KINDS: usize = 32;
 /// Health path of a namespace that is created without one, as in the first Kenger, which was written in Python.

@@ -7,8 +7,6 @@ use axum::http::HeaderMap;
 use axum::http::header::CONTENT_TYPE;
 use http_body_util::BodyExt;
 use kenger_types::ErrorCode;
-use kenger_types::api::path::RESOURCE_BATCH;
-use kenger_types::limits::{BODY_MAX_BYTES, RESOURCE_BATCH_BODY_MAX_BYTES};
 
 use crate::access::Reservation;
 use crate::error::HttpError;
@@ -16,11 +14,6 @@ use crate::error::HttpError;
 const BODY_READ_MAX: Duration = Duration::from_secs(10);
 /// A larger body is not parsed on the main runtime.
 pub(crate) const SMALL_BODY_MAX_BYTES: usize = 64 << 10;
-
-/// Returns the size limit of an endpoint. All routes must fit into one batch, which only admins can send.
-pub(super) fn max_bytes(path: &str) -> usize {
-    if path == RESOURCE_BATCH { RESOURCE_BATCH_BODY_MAX_BYTES } else { BODY_MAX_BYTES }
-}
 
 /// Waits for the whole body before the request gets a place among those in progress, so that slow clients
 /// occupy none. `memory` grows with the body. With `needs_type`, a body without a `Content-Type` is refused.
@@ -100,6 +93,7 @@ fn too_large(max_bytes: usize) -> HttpError {
 
 #[cfg(test)]
 mod tests {
+    use kenger_types::limits::BODY_MAX_BYTES;
     use std::convert::Infallible;
 
     use axum::response::IntoResponse;

@@ -23,6 +23,7 @@ use futures_util::future::BoxFuture;
 use kenger_cluster::read_pool::{self, Lane};
 use kenger_net::proxied;
 use kenger_types::ErrorCode;
+use kenger_types::api::body_max_bytes;
 use kenger_types::api::path;
 use tokio::time::Instant;
 
@@ -167,7 +168,7 @@ async fn handle(admission: &Admission, mut request: Request, serve: &Serve) -> R
     let (head, incoming) = request.into_parts();
     let body = if admission.has_body {
         let body =
-            body::receive(&head.headers, incoming, body::max_bytes(path), &mut body_memory, is_open).await?;
+            body::receive(&head.headers, incoming, body_max_bytes(path), &mut body_memory, is_open).await?;
         revocation::check_before_write(api, &caller, *kind).await?;
         body
     } else {

@@ -1,34 +1,49 @@
-//! `/api/resource/batch`, whose body may be larger than any other.
+//! The batches of resources and of the configuration, whose bodies may be larger than any other.
 
 use axum::http::request::Parts;
 use kenger_cluster::read_pool;
-use kenger_types::api::{ResourceBatch, ResourceBatchResult};
+use kenger_types::api::{ConfigBatch, ConfigBatchResult, ResourceBatch, ResourceBatchResult};
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
 
 use crate::api::Api;
 use crate::endpoint::{Description, Input, Source};
-use crate::operations::{At, Authorized, Result, resource, role};
+use crate::operations::{At, Authorized, Result, config, resource, role};
 use crate::wire::json;
 
-pub(crate) struct Batch(ResourceBatch);
+pub(crate) struct Batch<T>(T);
 
-impl Input for Batch {
+impl<T: DeserializeOwned + JsonSchema + Send + 'static> Input for Batch<T> {
     fn parse<S: Source>(_: &Parts, body: &[u8]) -> Result<Self> {
         json::parse_batch(body).map(Self)
     }
 
     fn describe(description: &mut Description<'_>) {
-        description.request::<ResourceBatch>();
+        description.request::<T>();
     }
 }
 
-pub(crate) async fn write(
+pub(crate) async fn resources(
     api: &Api,
     caller: &Authorized<role::Admin>,
-    Batch(batch): Batch,
+    Batch(batch): Batch<ResourceBatch>,
 ) -> Result<At<ResourceBatchResult>> {
-    // Validating and rendering thousands of specs takes long.
-    if batch.put.len() + batch.delete.len() > 1 {
+    leave_main_runtime(batch.put.len() + batch.delete.len()).await;
+    resource::batch(api, caller, batch).await
+}
+
+pub(crate) async fn config(
+    api: &Api,
+    caller: &Authorized<role::Config>,
+    Batch(batch): Batch<ConfigBatch>,
+) -> Result<At<ConfigBatchResult>> {
+    leave_main_runtime(batch.put.len() + batch.delete.len()).await;
+    config::batch(api, caller, batch).await
+}
+
+/// Validating and rendering thousands of writes takes long.
+async fn leave_main_runtime(writes: usize) {
+    if writes > 1 {
         read_pool::enter().await;
     }
-    resource::batch(api, caller, batch).await
 }

@@ -1,20 +1,26 @@
 //! Lists and changes the entries of the configuration.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::sync::Arc;
 
-use kenger_cluster::state::{Command, ConfigRecord, Output, Rejection};
+use kenger_cluster::state::{Command, ConfigRecord, ConfigWrite, Output, Rejection};
 use kenger_cluster::turns::Turn;
 use kenger_cluster::{Committed, FeedFilter, ProposeError};
-use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate};
+use kenger_types::api::{
+    ConfigAdd, ConfigBatch, ConfigBatchResult, ConfigDelete, ConfigPut, ConfigRemoval, ConfigUpdate,
+};
 use kenger_types::config::{API_TOKENS, ConfigEntry, ConfigValue, ValueType};
-use kenger_types::limits::{CONFIG_MAX_BYTES, CONFIG_MAX_ENTRIES};
+use kenger_types::limits::{
+    CONFIG_BATCH_MAX_BYTES, CONFIG_BATCH_MAX_WRITES, CONFIG_MAX_BYTES, CONFIG_MAX_ENTRIES,
+};
 use kenger_types::token::ReadablePrefixes;
 use kenger_types::{ConfigId, ConfigKey, Description};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::resource::check_size;
 use super::{At, Authorized, Consistency, List, Result, current_state, propose, read, role};
 use crate::access::{Caller, api_tokens, is_fair_share};
 use crate::api::Api;
@@ -88,7 +94,7 @@ pub(crate) async fn add(
 ) -> Result<At<ConfigEntry>> {
     let value = checked(api, caller, &key, value_type, Cow::Owned(value)).await?;
     let description = description.unwrap_or_default();
-    let _turn = check_share(api, caller, &key, &value, &description).await?;
+    let _turn = check_share(api, caller, &[ConfigWrite::put(&key, &value, Some(&description))]).await?;
     change(api, caller, Command::AddConfig { key, value, description }).await
 }
 
@@ -105,8 +111,8 @@ pub(crate) async fn update(
         let value_type = value_type.unwrap_or(before.value.value_type());
         let value = value.as_ref().map_or_else(|| Cow::Owned(before.value.value()), Cow::Borrowed);
         let value = checked(api, caller, &before.key, value_type, value).await?;
-        let new_description = description.as_ref().unwrap_or(&before.description);
-        let _turn = check_share(api, caller, &before.key, &value, new_description).await?;
+        let _turn =
+            check_share(api, caller, &[ConfigWrite::put(&before.key, &value, description.as_ref())]).await?;
         let command = Command::UpdateConfig {
             id: before.id,
             value,
@@ -135,28 +141,84 @@ pub(crate) async fn delete(
     change(api, caller, Command::DeleteConfig { id: record.id, if_revision }).await
 }
 
+pub(crate) async fn batch(
+    api: &Api,
+    caller: &Authorized<role::Config>,
+    batch: ConfigBatch,
+) -> Result<At<ConfigBatchResult>> {
+    let writes = checked_writes(caller, batch)?;
+    let _turn = check_share(api, caller, &writes).await?;
+
+    match propose(api, caller, Command::WriteConfig { writes }).await? {
+        Committed { revision, output: Output::ConfigKeys(changed) } => {
+            Ok(At::new(revision, ConfigBatchResult::new(revision, changed)))
+        }
+        Committed { output, .. } => Err(HttpError::unexpected(&output)),
+    }
+}
+
+/// Validates and authorizes the writes of a batch. Only `apply` knows the size of the values that they replace.
+fn checked_writes(caller: &Caller, ConfigBatch { put, delete }: ConfigBatch) -> Result<Vec<ConfigWrite>> {
+    check_size(put.len() + delete.len(), CONFIG_BATCH_MAX_WRITES, "writes")?;
+    if put.is_empty() && delete.is_empty() {
+        return Err(HttpError::invalid("put", "a batch needs at least one write in put or delete"));
+    }
+    let puts = put.into_iter().map(|ConfigPut { key, value, description, if_revision }| ConfigWrite {
+        key,
+        value: Some(value),
+        description,
+        if_revision,
+    });
+    let deletes = delete
+        .into_iter()
+        .map(|ConfigRemoval { key, if_revision }| ConfigWrite { if_revision, ..ConfigWrite::delete(&key) });
+    let writes: Vec<_> = puts.chain(deletes).collect();
+
+    let mut keys = HashSet::new();
+    let mut bytes = 0;
+    let no_description = Description::default();
+    for ConfigWrite { key, value, description, .. } in &writes {
+        caller.check_write_key(key)?;
+        let invalid = |why| {
+            HttpError::invalid(if value.is_some() { "put" } else { "delete" }, format!("{key:?} {why}"))
+        };
+        // The audit log does not store its values, so the batch could not be undone.
+        if key.as_str() == API_TOKENS {
+            return Err(invalid("cannot be part of a batch; change it separately"));
+        }
+        if !keys.insert(key) {
+            return Err(invalid("appears twice in the batch"));
+        }
+        let description = description.as_ref().unwrap_or(&no_description);
+        bytes += ConfigBatch::write_bytes(key, value.iter().map(|value| (value, description)));
+    }
+    check_size(bytes, CONFIG_BATCH_MAX_BYTES, "bytes")?;
+    Ok(writes)
+}
+
 /// Fails if a token for some keys would leave too little of the store to others. Until the write has ended, the caller
 /// keeps the turn, so that concurrent writes cannot pass the check together.
-pub(super) async fn check_share(
-    api: &Api,
-    caller: &Caller,
-    key: &ConfigKey,
-    value: &ConfigValue,
-    description: &Description,
-) -> Result<Option<Turn>> {
-    let Some(prefixes) = caller.writable_prefixes() else { return Ok(None) };
+pub(super) async fn check_share(api: &Api, caller: &Caller, writes: &[ConfigWrite]) -> Result<Option<Turn>> {
+    let may_grow = writes.iter().any(|write| write.value.is_some());
+    let Some(prefixes) = caller.writable_prefixes().filter(|_| may_grow) else { return Ok(None) };
     let turn = api.limits.config_turn(caller).await;
     let state = current_state(api, caller).await?;
 
     // No prefix tells which keys were written by such a grant, so all count.
-    let own_keys =
-        if caller.is_granted(key) { FeedFilter::config() } else { FeedFilter::config_keys(prefixes.clone()) };
+    let is_granted = writes.iter().any(|write| caller.is_granted(&write.key));
+    let own_keys = if is_granted { FeedFilter::config() } else { FeedFilter::config_keys(prefixes.clone()) };
 
     let check =
         |unit: &str, used: u64, max: u64, size: fn(&ConfigKey, &ConfigValue, &Description) -> usize| {
             let size_of = |entry: &Arc<ConfigRecord>| size(&entry.key, &entry.value, &entry.description);
-            let before = state.config_entry(key.as_str()).map_or(0, size_of);
-            let more = size(key, value, description).saturating_sub(before);
+            let stored = |write: &ConfigWrite| state.config_entry(write.key.as_str());
+            let size_after = |write: &ConfigWrite| {
+                let description =
+                    write.description.as_ref().or(stored(write).map(|entry| &entry.description));
+                Some(size(&write.key, write.value.as_ref()?, &description.cloned().unwrap_or_default()))
+            };
+            let before: usize = writes.iter().filter_map(stored).map(size_of).sum();
+            let more = writes.iter().filter_map(size_after).sum::<usize>().saturating_sub(before);
             let used = used as usize + more;
             let free = (max as usize).saturating_sub(used);
             // Until the store is nearly full, the token's share need not be counted.

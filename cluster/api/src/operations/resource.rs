@@ -140,7 +140,7 @@ fn size(write: &ResourceWrite) -> usize {
     ResourceBatch::write_bytes(&write.key, write.spec.as_ref())
 }
 
-fn check_size(size: usize, max: usize, unit: &str) -> Result<()> {
+pub(super) fn check_size(size: usize, max: usize, unit: &str) -> Result<()> {
     if size > max {
         let message = format!("a batch must have at most {max} {unit}, not {size}; split it");
         return Err(HttpError::new(ErrorCode::PayloadTooLarge, message));

@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 use axum::body::Bytes;
 use kenger_cluster::state::{ConfigEffect, ResourceEffect, State as Registry};
 use kenger_cluster::{FeedEvent, FeedFilter};
-use kenger_types::feed::{
-    self, BookmarkEvent, Change, ChangeEvent, EventName, LeaderEvent, NamespaceExtensions,
-};
+use kenger_types::feed::{self, BookmarkEvent, Change, EventName, LeaderEvent, NamespaceExtensions};
 use kenger_types::{ClusterId, Revision};
 use serde::Serialize;
 
@@ -15,13 +13,11 @@ use super::response::write_json;
 
 /// Encodes an event for a subscriber. Subscribers whose filter matches every change share one encoding.
 pub(crate) fn change(event: &FeedEvent, filter: &FeedFilter) -> Bytes {
-    if filter.is_config() {
-        return event.encoded(config_change);
-    }
+    let encode = if filter.is_config() { config_change } else { changes };
     if event.is_wanted_whole(filter) {
-        return event.encoded(|event| changes(event, filter));
+        return event.encoded(|event| encode(event, filter));
     }
-    changes(event, filter)
+    encode(event, filter)
 }
 
 fn changes(event: &FeedEvent, filter: &FeedFilter) -> Bytes {
@@ -73,12 +69,14 @@ fn optional_list(name: &str, items: impl IntoIterator<Item = impl Serialize>, ou
     }
 }
 
-fn config_change(event: &FeedEvent) -> Bytes {
-    let mut change = ChangeEvent::new(event.revision, Vec::new());
-    change.config = event.config.iter().map(ConfigEffect::view).collect();
+fn config_change(event: &FeedEvent, filter: &FeedFilter) -> Bytes {
+    let revision = event.revision;
+    let wanted = event.config.iter().filter(|effect| filter.wants_key(&effect.record().key));
 
-    let mut out = head(EventName::Change, Some(event.revision), 512);
-    write_json(&change, &mut out);
+    let mut out = head(EventName::Change, Some(revision), 512);
+    out.extend_from_slice(format!(r#"{{"revision":{revision},"changes":[],"config":"#).as_bytes());
+    list(wanted.map(ConfigEffect::view), &mut out);
+    out.push(b'}');
     end(out)
 }
 
@@ -167,7 +165,7 @@ fn list(items: impl Iterator<Item = impl Serialize>, out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kenger_types::feed::Change;
+    use kenger_types::feed::{Change, ChangeEvent};
     use kenger_types::{NamespaceId, NamespaceName};
 
     fn deleted(id: u64, name: &str) -> Change {
@@ -183,7 +181,7 @@ mod tests {
 
     #[test]
     fn subscribers_that_get_all_changes_share_one_encoding() {
-        let event = FeedEvent::new(Revision(7), vec![deleted(1, "a"), deleted(2, "b")], None);
+        let event = FeedEvent::new(Revision(7), vec![deleted(1, "a"), deleted(2, "b")], Vec::new());
         let all = change(&event, &FeedFilter::all());
         let both: [NamespaceName; 2] = ["a", "b"].map(|name| name.parse().unwrap());
         let same = change(&event, &FeedFilter::namespaces(both));
@@ -194,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_filtered_event_has_the_matching_changes_only() {
-        let event = FeedEvent::new(Revision(7), vec![deleted(1, "a"), deleted(2, "b")], None);
+        let event = FeedEvent::new(Revision(7), vec![deleted(1, "a"), deleted(2, "b")], Vec::new());
         let filtered = change(&event, &FeedFilter::namespaces(["b".parse().unwrap()]));
         let parsed: ChangeEvent = data(&filtered, "event: change\nid: 7\ndata: ");
         assert_eq!(parsed.changes, [deleted(2, "b")]);

@@ -228,7 +228,7 @@ async fn every_endpoint_that_reads_a_body_limits_its_size() {
         let head = format!(
             "POST {path} HTTP/1.1\r\nHost: x\r\nX-API-Token: {}\r\nContent-Length: {}\r\nExpect: 100-continue\r\n\r\n",
             crate::support::ADMIN,
-            kenger_types::limits::RESOURCE_BATCH_BODY_MAX_BYTES + 1
+            kenger_types::limits::BATCH_BODY_MAX_BYTES + 1
         );
         stream.write_all(head.as_bytes()).await.unwrap();
 

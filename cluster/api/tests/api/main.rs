@@ -11,6 +11,7 @@ mod canary_weight;
 mod certificates;
 mod clocks;
 mod config;
+mod config_batch;
 mod contract;
 mod cut_off;
 mod departed;

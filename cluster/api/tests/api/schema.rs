@@ -29,4 +29,8 @@ async fn writes_wait_for_the_floor_but_not_for_a_silent_member() {
         assert_eq!(state.schema(), Schema::FLOOR);
         assert!(state.nodes().any(|node| node.ns.as_str() == name && node.is_static));
     }
+
+    // The missing member may run a release that could not apply it.
+    let batch = servers[0].post("/api/config/batch", json!({"delete": [{"key": "a"}]})).await;
+    assert_eq!(batch.error(), "not_ready");
 }

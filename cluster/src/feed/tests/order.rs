@@ -189,7 +189,7 @@ async fn changes_of_the_configuration_reach_only_its_subscribers_and_leave_no_ga
     publisher.run(Command::AddConfig { key, value, description });
 
     let Ok(FeedItem::Event(event)) = next(&mut config).await else { panic!("expected an event") };
-    assert!(event.revision == Revision(2) && event.config.is_some() && event.changes.is_empty());
+    assert!(event.revision == Revision(2) && event.config.len() == 1 && event.changes.is_empty());
     assert!(event.is_wanted_whole(&FeedFilter::config()) && !event.is_wanted_whole(&FeedFilter::all()));
     assert_eq!((expect_event(&mut all).await, expect_event(&mut all).await), (Revision(1), Revision(2)));
     assert_eq!(expect_event(&mut one).await, Revision(1));

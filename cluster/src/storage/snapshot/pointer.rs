@@ -24,19 +24,28 @@ impl SnapshotPointer {
 
 /// Samples for the golden files.
 #[cfg(test)]
-pub(crate) fn samples() -> [crate::codec::golden::Sample; 8] {
+pub(crate) fn samples() -> [crate::codec::golden::Sample; 9] {
     use crate::codec::Kind;
     use crate::codec::golden::{Sample, log_id};
 
-    [Schema::V1, Schema::V2, Schema::V3, Schema::V4, Schema::V5, Schema::V6, Schema::V7, Schema::V8].map(
-        |schema| {
-            let pointer = SnapshotPointer {
-                file_name: "snap-9-1000-0badcafe".into(),
-                length_bytes: 123_456,
-                last_log_id: Some(log_id(9, 3, 1_000)),
-                schema,
-            };
-            Sample::new("snapshot_pointer", Kind::SnapshotPointer, &pointer)
-        },
-    )
+    [
+        Schema::V1,
+        Schema::V2,
+        Schema::V3,
+        Schema::V4,
+        Schema::V5,
+        Schema::V6,
+        Schema::V7,
+        Schema::V8,
+        Schema::V9,
+    ]
+    .map(|schema| {
+        let pointer = SnapshotPointer {
+            file_name: "snap-9-1000-0badcafe".into(),
+            length_bytes: 123_456,
+            last_log_id: Some(log_id(9, 3, 1_000)),
+            schema,
+        };
+        Sample::new("snapshot_pointer", Kind::SnapshotPointer, &pointer)
+    })
 }

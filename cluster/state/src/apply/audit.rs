@@ -87,7 +87,7 @@ impl State {
             }
         }
 
-        if let Some(effect) = &applied.config {
+        for effect in &applied.config {
             add(None, &[Subject::Config(effect.record().key.clone())]);
         }
 

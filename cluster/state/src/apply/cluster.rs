@@ -60,15 +60,15 @@ impl State {
 }
 
 impl Transition<'_> {
-    /// Raises the schema, and the revision to the leader's clock in milliseconds. So a client that knew an
-    /// earlier cluster at the same address never sees the revision decrease.
+    /// Raises the schema. From below [`Schema::V8`], where each new cluster begins, it also raises the revision to the leader's
+    /// clock in milliseconds. So a client that knew an earlier cluster at the same address never sees the revision decrease.
     pub(super) fn upgrade(&mut self, schema: Schema) -> Output {
         let state = &mut *self.state;
-        if state.schema < schema {
+        if state.schema < schema.min(Schema::V8) {
             state.revision = state.revision.max(Revision(self.at_ms.min(REVISION_AT_UPGRADE_MAX)));
-            state.schema = schema;
             state.age.moved_at_ms = self.at_ms;
         }
+        state.schema = state.schema.max(schema);
         Output::Upgraded(state.schema)
     }
 

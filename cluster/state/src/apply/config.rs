@@ -2,13 +2,17 @@
 
 use std::sync::Arc;
 
+use kenger_mutant::{self as mutant, Mutant};
+use kenger_types::api::ConfigBatch;
 use kenger_types::config::ConfigValue;
-use kenger_types::limits::{CONFIG_MAX_BYTES, CONFIG_MAX_ENTRIES};
+use kenger_types::limits::{CONFIG_BATCH_MAX_BYTES, CONFIG_MAX_BYTES, CONFIG_MAX_ENTRIES};
 use kenger_types::{ConfigId, ConfigKey, Description, Revision};
 
 use super::transition::{Transition, check_revision};
+use crate::config_write::ConfigWrite;
 use crate::outcome::{ConfigEffect, Output, Rejection};
 use crate::record::ConfigRecord;
+use crate::state::ConfigStore;
 
 impl Transition<'_> {
     pub(super) fn add_config(
@@ -20,22 +24,9 @@ impl Transition<'_> {
         if self.state.config.get(key.as_str()).is_some() {
             return Err(Rejection::ConfigExists(key.to_string()));
         }
-        if self.state.config.len() >= CONFIG_MAX_ENTRIES {
-            return Err(Rejection::ConfigFull(format!("{CONFIG_MAX_ENTRIES} entries")));
-        }
         let id = self.state.config.next_id;
-        let record = ConfigRecord {
-            id,
-            key: key.clone(),
-            value: value.clone(),
-            description: description.clone(),
-            created_at_ms: self.at_ms,
-            updated_at_ms: self.at_ms,
-            mod_revision: self.revision,
-        };
-        let output = self.put_config(record, 0)?;
-        self.state.config.next_id = ConfigId(id.0 + 1);
-        Ok(output)
+        self.write_config(&[ConfigWrite::put(key, value, Some(description))])?;
+        self.find_config(id).map(Output::Config)
     }
 
     pub(super) fn update_config(
@@ -47,13 +38,8 @@ impl Transition<'_> {
     ) -> Result<Output, Rejection> {
         let before = self.find_config(id)?;
         check_revision(if_revision, before.mod_revision)?;
-        let mut after = ConfigRecord { value: value.clone(), ..ConfigRecord::clone(&before) };
-        after.description = description.unwrap_or(&before.description).clone();
-        if after == *before {
-            return Ok(Output::Config(before));
-        }
-        (after.updated_at_ms, after.mod_revision) = (self.at_ms, self.revision);
-        self.put_config(after, before.bytes())
+        self.write_config(&[ConfigWrite::put(&before.key, value, description)])?;
+        self.find_config(id).map(Output::Config)
     }
 
     pub(super) fn delete_config(
@@ -63,20 +49,75 @@ impl Transition<'_> {
     ) -> Result<Output, Rejection> {
         let record = self.find_config(id)?;
         check_revision(if_revision, record.mod_revision)?;
-        self.state.config.remove(&record);
-        self.config = Some(ConfigEffect::Deleted(Arc::clone(&record)));
+        self.write_config(&[ConfigWrite::delete(&record.key)])?;
         Ok(Output::Config(record))
     }
 
-    /// Writes an entry that is new or has changed. It may take the place of an entry of `bytes_before`.
-    fn put_config(&mut self, record: ConfigRecord, bytes_before: u64) -> Result<Output, Rejection> {
-        if self.state.config.bytes() - bytes_before + record.bytes() > CONFIG_MAX_BYTES {
+    /// Writes to a copy of the store, which replaces it once all checks have passed. So only the result must fit the quotas.
+    pub(super) fn write_config(&mut self, writes: &[ConfigWrite]) -> Result<Output, Rejection> {
+        let mut store = self.state.config.clone();
+        let mut effects = Vec::new();
+        let mut audit_bytes = 0;
+        for write in writes {
+            let before = store.get(write.key.as_str()).cloned();
+            let current = before.as_ref().map_or(Revision(0), |before| before.mod_revision);
+            if let Some(expected) = write.if_revision.filter(|expected| *expected != current) {
+                if mutant::is(Mutant::PartialBatch) && !effects.is_empty() {
+                    break;
+                }
+                return Err(Rejection::ConfigChanged { key: write.key.to_string(), current, expected });
+            }
+
+            let Some(effect) = self.write_entry(&mut store, write, before.as_ref()) else { continue };
+            let versions = before.iter().chain(store.get(write.key.as_str()));
+            audit_bytes +=
+                ConfigBatch::write_bytes(&write.key, versions.map(|it| (&it.value, &it.description)));
+            effects.push(effect);
+        }
+
+        if store.len() > CONFIG_MAX_ENTRIES {
+            return Err(Rejection::ConfigFull(format!("{CONFIG_MAX_ENTRIES} entries")));
+        }
+        if store.bytes() > CONFIG_MAX_BYTES {
             return Err(Rejection::ConfigFull(format!("{CONFIG_MAX_BYTES} bytes")));
         }
-        let record = Arc::new(record);
-        self.state.config.put(Arc::clone(&record));
-        self.config = Some(ConfigEffect::Put(Arc::clone(&record)));
-        Ok(Output::Config(record))
+        // The audit log would drop the values, and an undo needs them.
+        if audit_bytes > CONFIG_BATCH_MAX_BYTES {
+            return Err(Rejection::ConfigBatchTooLarge(audit_bytes as u64));
+        }
+
+        self.state.config = store;
+        self.config = effects;
+        Ok(Output::ConfigKeys(self.config.iter().map(|effect| effect.record().key.clone()).collect()))
+    }
+
+    /// Returns `None` if the write changes nothing.
+    fn write_entry(
+        &self,
+        store: &mut ConfigStore,
+        write: &ConfigWrite,
+        before: Option<&Arc<ConfigRecord>>,
+    ) -> Option<ConfigEffect> {
+        let Some(value) = &write.value else {
+            store.remove(before?);
+            return before.cloned().map(ConfigEffect::Deleted);
+        };
+        let description = write.description.as_ref().or(before.map(|before| &before.description));
+        if before.is_some_and(|before| before.value == *value && description == Some(&before.description)) {
+            return None;
+        }
+
+        let record = Arc::new(ConfigRecord {
+            id: before.map_or_else(|| store.new_id(), |before| before.id),
+            key: write.key.clone(),
+            value: value.clone(),
+            description: description.cloned().unwrap_or_default(),
+            created_at_ms: before.map_or(self.at_ms, |before| before.created_at_ms),
+            updated_at_ms: self.at_ms,
+            mod_revision: self.revision,
+        });
+        store.put(Arc::clone(&record));
+        Some(ConfigEffect::Put(record))
     }
 
     fn find_config(&self, id: ConfigId) -> Result<Arc<ConfigRecord>, Rejection> {

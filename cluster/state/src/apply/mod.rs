@@ -40,7 +40,7 @@ impl State {
         let Transition { revision, changes, config, resources, leases, displaced, .. } = transition;
         debug_assert!(
             result.is_ok()
-                || (changes.is_empty() && config.is_none() && resources.is_empty() && leases.is_empty()),
+                || (changes.is_empty() && config.is_empty() && resources.is_empty() && leases.is_empty()),
             "a rejected command must change nothing"
         );
 
@@ -91,6 +91,7 @@ impl Transition<'_> {
                 self.update_config(*id, value, description.as_ref(), *if_revision)
             }
             Command::DeleteConfig { id, if_revision } => self.delete_config(*id, *if_revision),
+            Command::WriteConfig { writes } => self.write_config(writes),
             Command::SetSplit { key, shares, sticky, rules, if_revision } => {
                 self.set_split(key, shares, sticky.as_ref(), rules.as_ref(), *if_revision)
             }

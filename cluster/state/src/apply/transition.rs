@@ -19,7 +19,7 @@ pub(super) struct Transition<'a> {
     /// The revision after the command, if the command changes anything observable.
     pub(super) revision: Revision,
     pub(super) changes: Vec<Change>,
-    pub(super) config: Option<ConfigEffect>,
+    pub(super) config: Vec<ConfigEffect>,
     pub(super) resources: Vec<ResourceEffect>,
     pub(super) leases: Vec<LeaseEffect>,
     /// The removals of nodes whose address another namespace has taken over.
@@ -34,7 +34,7 @@ impl<'a> Transition<'a> {
             state,
             // The feed keeps thousands of these, most with one change.
             changes: Vec::with_capacity(1),
-            config: None,
+            config: Vec::new(),
             resources: Vec::new(),
             leases: Vec::new(),
             displaced: Vec::new(),

@@ -47,7 +47,12 @@ impl Transition<'_> {
 
     /// Runs exactly one ordinary command, so an undo is atomic and subject to the same rules and quotas.
     fn restore(&mut self, deltas: &[&Delta]) -> Result<Output, Rejection> {
-        let [Delta { target, before, .. }] = deltas else { return self.restore_resources(deltas) };
+        let [Delta { target, before, .. }] = deltas else {
+            return match deltas.iter().map(|delta| delta.config_undo()).collect::<Option<Vec<_>>>() {
+                Some(writes) => self.write_config(&writes),
+                None => self.restore_resources(deltas),
+            };
+        };
         let ns = self.state.namespace_of(target).map(|namespace| namespace.name.clone());
 
         match (&target.subject, ns) {

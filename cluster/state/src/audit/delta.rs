@@ -12,6 +12,8 @@ use kenger_types::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::config_write::ConfigWrite;
+
 /// What a record, a delta or a value counts in addition to its texts.
 pub(super) const OVERHEAD_BYTES: usize = 64;
 
@@ -198,6 +200,15 @@ impl Delta {
             Value::Resource { descriptor, .. } => Some(*descriptor),
             _ => None,
         }
+    }
+
+    /// Returns the write that reverts an undoable change of the configuration; `None` for another subject.
+    pub fn config_undo(&self) -> Option<ConfigWrite> {
+        let Subject::Config(key) = &self.target.subject else { return None };
+        Some(match &self.before {
+            Some(Value::Config { value, description }) => ConfigWrite::put(key, value, Some(description)),
+            _ => ConfigWrite::delete(key),
+        })
     }
 
     /// Returns true for tokens and keys.

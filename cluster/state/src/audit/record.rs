@@ -81,7 +81,7 @@ impl AuditRecord {
         OVERHEAD_BYTES + client + self.action.len() + self.deltas.iter().map(Delta::bytes).sum::<usize>()
     }
 
-    /// Returns the changes that an undo reverts: one weight, split or configuration entry, or a batch of resources.
+    /// Returns the changes that an undo reverts: one weight or split, or a batch of configuration entries or resources.
     ///
     /// # Errors
     /// The reason why the record cannot be undone, whatever has happened since.

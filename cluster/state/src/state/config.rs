@@ -51,6 +51,12 @@ impl ConfigStore {
         self.entries.get(self.keys.get(&id)?)
     }
 
+    pub(crate) fn new_id(&mut self) -> ConfigId {
+        let id = self.next_id;
+        self.next_id = ConfigId(id.0 + 1);
+        id
+    }
+
     /// Adds an entry, or replaces the entry with its key, which must have the same id.
     pub(crate) fn put(&mut self, record: Arc<ConfigRecord>) {
         self.bytes += record.bytes();

@@ -27,7 +27,7 @@ use kenger_types::{
     Share, Shares,
 };
 
-use self::config::ConfigStore;
+pub(crate) use self::config::ConfigStore;
 use self::deleted_namespaces::DeletedNamespaces;
 use self::departed::DepartedNodes;
 use self::keys::{AddressHash, NamespaceEdge};

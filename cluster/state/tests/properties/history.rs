@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kenger_state::{
-    Command, ConfigRecord, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal, ResourceWrite, Schema,
-    State,
+    Command, ConfigRecord, ConfigWrite, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal,
+    ResourceWrite, Schema, State,
 };
 use kenger_types::api::NodeAddress;
 use kenger_types::config::{ConfigValue, ValueType};
@@ -61,6 +61,7 @@ enum Kind {
     AddConfig,
     UpdateConfig,
     DeleteConfig,
+    WriteConfig,
     SetSplit,
     ClearSplit,
     WriteResources,
@@ -112,6 +113,7 @@ pub(crate) fn step() -> impl Strategy<Value = Step> {
         2 => Just(Kind::AddConfig),
         2 => Just(Kind::UpdateConfig),
         1 => Just(Kind::DeleteConfig),
+        2 => Just(Kind::WriteConfig),
         3 => Just(Kind::SetSplit),
         1 => Just(Kind::ClearSplit),
         8 => Just(Kind::WriteResources),
@@ -176,7 +178,9 @@ impl Resolver<'_> {
             | Kind::DeleteNamespace
             | Kind::SetSplit
             | Kind::ClearSplit => self.namespace_command(),
-            Kind::AddConfig | Kind::UpdateConfig | Kind::DeleteConfig => self.config_command(),
+            Kind::AddConfig | Kind::UpdateConfig | Kind::DeleteConfig | Kind::WriteConfig => {
+                self.config_command()
+            }
             Kind::WriteResources => self.resource_command(),
             _ => self.node_command(),
         }
@@ -224,6 +228,14 @@ impl Resolver<'_> {
                 description: "a description".parse().unwrap(),
             },
             Kind::DeleteConfig => Command::DeleteConfig { id, if_revision },
+            Kind::WriteConfig if self.state.schema() >= Schema::V9 => {
+                let other = ConfigWrite::delete(&NAMES[(step.name + 1) % NAMES.len()].parse().unwrap());
+                let own = ConfigWrite::put(&NAMES[step.name].parse().unwrap(), &self.config_value(), None);
+                let value = own.value.clone().filter(|_| step.flag);
+                Command::WriteConfig {
+                    writes: vec![ConfigWrite { value, ..other }, ConfigWrite { if_revision, ..own }],
+                }
+            }
             _ => Command::UpdateConfig {
                 id,
                 value: self.config_value(),

@@ -51,13 +51,14 @@ impl Replica {
             };
             assert_eq!(before, effect.before().map(|before| before.view()));
         }
-        match applied.config.as_ref().map(ConfigEffect::view) {
-            None => {}
-            Some(ConfigChange::ConfigPut { entry }) => {
-                self.config.insert(entry.id, entry);
-            }
-            Some(ConfigChange::ConfigDeleted { id, key }) => {
-                assert!(self.config.remove(&id).is_some_and(|entry| entry.key == key));
+        for change in applied.config.iter().map(ConfigEffect::view) {
+            match change {
+                ConfigChange::ConfigPut { entry } => {
+                    self.config.insert(entry.id, entry);
+                }
+                ConfigChange::ConfigDeleted { id, key } => {
+                    assert!(self.config.remove(&id).is_some_and(|entry| entry.key == key));
+                }
             }
         }
     }

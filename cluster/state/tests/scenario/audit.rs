@@ -1,7 +1,9 @@
 //! The audit log and undo, with commands in the syntax of the scenario files.
 
 use kenger_state::audit::{AuditEvent, AuditRecord, Retention, Value};
-use kenger_state::{Actor, ClientActor, Command, Proposal, ResourceWrite, State};
+use kenger_state::{Actor, ClientActor, Command, ConfigWrite, Proposal, ResourceWrite, State};
+use kenger_types::config::{ConfigValue, ValueType};
+use kenger_types::limits::CONFIG_BATCH_MAX_BYTES;
 use kenger_types::resource::{Descriptor, Quota, ResourceKey, Scope, Visibility};
 use kenger_types::{ClusterId, Revision};
 
@@ -430,4 +432,47 @@ fn a_conflict_outlives_its_record() {
 
     assert!(registry.0.audit().at_revision(overwritten).is_none());
     registry.assert_undo_fails(first, "overwritten by a later change");
+}
+
+#[test]
+fn a_batch_of_the_configuration_is_one_record_and_is_undone_as_a_whole() {
+    let mut registry = Registry::new();
+    registry.run("write-config user:a old:a");
+    let values = |registry: &Registry| {
+        Vec::from_iter(registry.0.config().map(|entry| format!("{}={}", entry.key, entry.value.json())))
+    };
+    let before = values(&registry);
+
+    let batch = registry.run("write-config user:b password:b old");
+    assert_eq!(registry.newest().deltas.len(), 3);
+    let later = registry.run("write-config password:c");
+    registry.assert_undo_fails(batch, "changed config \"password\"");
+
+    registry.undo(later);
+    let undone = registry.undo(batch);
+    assert_eq!(values(&registry), before);
+    assert!(registry.0.config().all(|entry| entry.mod_revision == undone));
+}
+
+#[test]
+fn the_largest_batch_of_the_configuration_can_be_undone() {
+    let batch = |letter: &str, last_bytes: usize| {
+        let put = |number: usize| {
+            let text = letter.repeat(if number == 0 { last_bytes } else { 100 });
+            let value = ConfigValue::new(ValueType::Str, &text.into()).unwrap();
+            ConfigWrite::put(&format!("{number:04}").parse().unwrap(), &value, None)
+        };
+        Command::WriteConfig { writes: (0..9_900).map(put).collect() }
+    };
+    let mut registry = Registry::new();
+    registry.apply(client("ops", true), batch("a", 100)).unwrap();
+    let fitting = CONFIG_BATCH_MAX_BYTES - 9_900 * (70 + 4 + 2 * (64 + 102)) + 100;
+
+    let before = registry.0.clone();
+    let error = registry.apply(client("ops", true), batch("b", fitting + 1)).unwrap_err();
+    assert!(error.contains("split it") && registry.0 == before, "{error}");
+
+    let revision = registry.apply(client("ops", true), batch("b", fitting)).unwrap();
+    assert!((CONFIG_BATCH_MAX_BYTES..CONFIG_BATCH_MAX_BYTES + 100).contains(&registry.newest().bytes()));
+    registry.undo(revision);
 }

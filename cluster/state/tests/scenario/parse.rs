@@ -6,8 +6,8 @@ use std::fmt::Debug;
 use std::str::FromStr;
 
 use kenger_state::{
-    AddressClaim, ClientActor, Command, Declared, NamespaceKey, NodeEpoch, NodePatch, NodeSpec, Proposal,
-    RolloutAction, RolloutReason, Schema, SeenRollout,
+    AddressClaim, ClientActor, Command, ConfigWrite, Declared, NamespaceKey, NodeEpoch, NodePatch, NodeSpec,
+    Proposal, RolloutAction, RolloutReason, Schema, SeenRollout,
 };
 use kenger_types::api::NodeAddress;
 use kenger_types::config::{ConfigValue, ValueType};
@@ -214,12 +214,28 @@ fn command(name: &str, from: &mut Arguments<'_>) -> Command {
             if_revision,
         },
         "delete-config" => Command::DeleteConfig { id: config_id(from.position(0)), if_revision },
+        "write-config" => {
+            Command::WriteConfig { writes: from.positional.iter().map(|text| config_write(text)).collect() }
+        }
         "write-resources" => write_resources(from),
         "checkpoint" => Command::Checkpoint,
         "replace-cluster" => Command::ReplaceCluster { cluster_id: parsed(from.position(0)) },
         "return" => Command::Return { nodes: from.positional.iter().map(|id| node_id(id)).collect() },
         _ => release_command(name, from, if_revision),
     }
+}
+
+/// Reads `KEY:TEXT` as a put, and `KEY` as a delete. Either may end with `@REVISION`.
+fn config_write(text: &str) -> ConfigWrite {
+    let (write, revision) =
+        text.split_once('@').map_or((text, None), |(write, revision)| (write, Some(revision)));
+    let write = match write.split_once(':') {
+        Some((key, text)) => {
+            ConfigWrite::put(&parsed(key), &ConfigValue::new(ValueType::Str, &text.into()).unwrap(), None)
+        }
+        None => ConfigWrite::delete(&parsed(write)),
+    };
+    ConfigWrite { if_revision: revision.map(|revision| Revision(parsed(revision))), ..write }
 }
 
 fn write_resources(from: &mut Arguments<'_>) -> Command {

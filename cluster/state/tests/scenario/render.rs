@@ -27,7 +27,7 @@ pub(crate) fn applied(out: &mut String, before: Revision, applied: &Applied) {
     for change in &applied.changes {
         line(out, &format!("change {}", render_change(change)));
     }
-    if let Some(effect) = &applied.config {
+    for effect in &applied.config {
         line(
             out,
             &match effect {
@@ -85,6 +85,7 @@ fn output(output: &Output) -> String {
         Output::Upgraded(schema) => format!("schema {schema}"),
         Output::Replaces(clusters) => format!("replaces {clusters:?}"),
         Output::Config(record) => config_record(record),
+        Output::ConfigKeys(keys) => format!("changed {keys:?}"),
         Output::Resources(records) => format!("{} resources", records.len()),
         Output::Returned(ids) => {
             let ids: Vec<_> = ids.iter().map(|id| format!("#{id}")).collect();

@@ -45,6 +45,8 @@ mutants! {
     ApplyTwice = "apply-twice",
     /// Two writes of a group get each other's results.
     SwapResults = "swap-results",
+    /// A batch of the configuration keeps its writes up to the first condition that fails.
+    PartialBatch = "partial-batch",
     /// A resumed feed begins one revision too late.
     ResumeSkipsOne = "resume-skips-one",
     /// A subscriber that is too slow misses revisions, instead of being disconnected.

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import sys
+from collections.abc import Iterable, Mapping
 from typing import Any, Callable, Optional
 
 from ._access import Access
@@ -137,6 +138,37 @@ class ConfigClient:
         # An entry that changes all the time must not make the call fail.
         return self._put(key, value, value_type, description, is_conditional=False)
 
+    def batch(
+        self,
+        values: Optional[Mapping[str, Any]] = None,
+        *,
+        delete: Iterable[str] = (),
+        if_revision: Optional[Mapping[str, int]] = None,
+        value_types: Optional[Mapping[str, str]] = None,
+    ) -> dict[str, Any]:
+        """Sets and deletes several keys: all in one revision, or none. Returns `revision` and the `changed` keys.
+
+        A value is stored with the type that `value_types` names for its key, or else with its own: `str`, `int`,
+        `float`, `bool` or `json`. `if_revision` has the `mod_revision` that a key must have; 0 if it must not exist.
+        """
+        if isinstance(delete, str):
+            raise TypeError(f"delete takes a list of keys, such as [{delete!r}]")
+        values = values or {}
+        types = value_types or {}
+        conditions = if_revision or {}
+
+        puts = [_put_body(key, value, types.get(key)) for key, value in values.items()]
+        deletes = [{"key": key} for key in delete]
+        for write in puts + deletes:
+            write.update(_given(if_revision=conditions.get(write["key"])))
+
+        written = {write["key"] for write in puts + deletes}
+        if unused := (conditions.keys() - written) | (types.keys() - values.keys()):
+            raise ValueError(f"if_revision or value_types has {min(unused)!r}, which the batch does not write")
+        if None in conditions.values():
+            raise ValueError("if_revision has None; write 0 for a key that must not exist")
+        return self._change("batch", {"put": puts, "delete": deletes})
+
     def watch(self, prefix: str = "", on_change: Optional[Callable[[ConfigUpdate], object]] = None) -> ConfigWatch:
         """Follows the keys that start with `prefix` in a background thread, which also calls `on_change`."""
         cache = self._cache or Cache(self._http._identify, has_secrets=True)
@@ -188,6 +220,13 @@ class ConfigClient:
 
 def _given(**fields: Any) -> dict[str, Any]:
     return {name: value for name, value in fields.items() if value is not None}
+
+
+def _put_body(key: str, value: Any, value_type: Optional[str]) -> dict[str, Any]:
+    # In Python, a bool is also an int.
+    own_types = (kind.__name__ for kind in (str, bool, int, float) if isinstance(value, kind))
+    value_type = value_type or next(own_types, "json")
+    return {"key": key, "value": _exact(value, value_type), "value_type": value_type}
 
 
 def _exact(value: Any, value_type: Optional[str]) -> Any:

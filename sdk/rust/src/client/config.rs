@@ -1,6 +1,8 @@
 //! Calls about the configuration. [`WatchOptions::config`](crate::WatchOptions::config) follows its changes.
 
-use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigPage, ConfigUpdate, path};
+use kenger_types::api::{
+    ConfigAdd, ConfigBatch, ConfigBatchResult, ConfigDelete, ConfigPage, ConfigUpdate, path,
+};
 use kenger_types::config::ConfigEntry;
 use kenger_types::{ApiError, ConfigKey, ErrorCode};
 use serde::de::IgnoredAny;
@@ -14,6 +16,8 @@ use crate::{Endpoint, Error};
 pub struct ConfigQuery {
     /// Only entries whose key contains this text.
     pub key: Option<String>,
+    /// Only entries whose key starts with this text. Members of 0.12 cannot select by it.
+    pub prefix: Option<String>,
     /// The number of the page, from 1.
     pub page: Option<u64>,
     /// The greatest number of entries on a page, at most
@@ -35,6 +39,7 @@ impl Client {
     pub async fn config(&self, query: &ConfigQuery) -> Result<Answer<ConfigPage>, Error> {
         let call = Call::get(path::CONFIG_SEARCH)
             .query("key", query.key.as_ref())
+            .query("prefix", query.prefix.as_ref())
             .query("page", query.page)
             .query("page_size", query.page_size)
             .consistency(query.consistency);
@@ -101,6 +106,28 @@ impl Client {
     /// See [`Error`].
     pub async fn delete_config(&self, body: &ConfigDelete) -> Result<(), Error> {
         self.call::<IgnoredAny>(&Call::post(path::CONFIG_DELETE, body, Repeat::Never)?).await.map(drop)
+    }
+
+    /// Puts and deletes several entries: all in one revision, or none. Never sent twice.
+    ///
+    /// ```no_run
+    /// # async fn example(client: kenger_sdk::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// use kenger_sdk::types::api::{ConfigBatch, ConfigPut};
+    /// use kenger_sdk::types::config::{ConfigValue, ValueType};
+    ///
+    /// let mut batch = ConfigBatch::default();
+    /// for (key, text) in [("shop.db.user", "shop2"), ("shop.db.password", "secret")] {
+    ///     batch.put.push(ConfigPut::new(key.parse()?, ConfigValue::new(ValueType::Str, &text.into())?));
+    /// }
+    /// client.write_config(&batch).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// See [`Error`]. If a condition fails, the code is [`RevisionMismatch`](ErrorCode::RevisionMismatch).
+    pub async fn write_config(&self, batch: &ConfigBatch) -> Result<ConfigBatchResult, Error> {
+        Ok(self.call(&Call::post(path::CONFIG_BATCH, batch, Repeat::Never)?).await?.data)
     }
 }
 

@@ -8,6 +8,7 @@ use http::{Method, StatusCode};
 use kenger_types::api::{header, path};
 use kenger_types::feed::{BookmarkEvent, ChangeEvent, EventName, LeaderEvent, SnapshotEvent};
 use kenger_types::{ClusterId, GatewayName, NamespaceName, ProcessId, Revision};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -54,6 +55,8 @@ pub struct WatchOptions {
     /// Follows the configuration instead of namespaces and nodes
     /// ([`ChangeEvent::config`](kenger_types::feed::ChangeEvent::config)). The token must be valid for it.
     pub config: bool,
+    /// Only the configuration keys that start with this text. Members of 0.12 send all keys.
+    pub config_prefix: String,
     /// Names a gateway, so that the registry knows who routes by the feed.
     pub gateway: Option<(ProcessId, GatewayName)>,
     /// Seeds the random waits between attempts, for reproducible tests.
@@ -100,6 +103,10 @@ impl Request {
             && let Ok(gateway) = HeaderValue::try_from(format!("{process} {name}"))
         {
             request = request.header(header::GATEWAY, gateway);
+        }
+        if !self.options.config_prefix.is_empty() {
+            let prefix = utf8_percent_encode(&self.options.config_prefix, NON_ALPHANUMERIC);
+            request = request.header(header::PREFIX, prefix.to_string());
         }
         if !self.kinds.is_empty() {
             request = request.header(header::RESOURCES, self.kinds.join(","));

@@ -19,6 +19,8 @@ pub(crate) mod paths {
     pub const CONFIG_UPDATE: &str = "/api/config/update";
     /// `POST` [`ConfigDelete`](super::ConfigDelete).
     pub const CONFIG_DELETE: &str = "/api/config/delete";
+    /// `POST` [`ConfigBatch`](crate::api::ConfigBatch).
+    pub const CONFIG_BATCH: &str = "/api/config/batch";
     /// `GET`: the [change feed](crate::feed) of the configuration.
     pub const CONFIG_WATCH: &str = "/api/config/watch";
 }

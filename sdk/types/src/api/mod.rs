@@ -7,7 +7,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::limits::{BATCH_BODY_MAX_BYTES, BODY_MAX_BYTES};
+
 mod config;
+mod config_batch;
 mod heard;
 mod heartbeat;
 mod namespace;
@@ -20,6 +23,7 @@ mod sync;
 pub mod tls;
 
 pub use config::*;
+pub use config_batch::*;
 pub use heard::*;
 pub use heartbeat::*;
 pub use namespace::*;
@@ -29,6 +33,15 @@ pub use rollout::*;
 pub use rollout_request::RolloutRequest;
 pub use split::*;
 pub use sync::*;
+
+/// Returns the size limit of a request's body at this path.
+pub fn body_max_bytes(path: &str) -> usize {
+    if [path::RESOURCE_BATCH, path::CONFIG_BATCH].contains(&path) {
+        BATCH_BODY_MAX_BYTES
+    } else {
+        BODY_MAX_BYTES
+    }
+}
 
 /// Paths of the API. Each is defined beside the types of its request and response.
 pub mod path {

@@ -207,7 +207,15 @@ impl Api {
     /// # Errors
     /// The member refuses, or does not answer.
     pub async fn watch(&self, after: Option<u64>, query: &str) -> Result<TransportResponse, String> {
-        let mut request = Request::get(format!("{}{}?{query}", self.url, path::WATCH));
+        self.open_feed(after, &format!("{}?{query}", path::WATCH)).await
+    }
+
+    pub(super) async fn open_feed(
+        &self,
+        after: Option<u64>,
+        target: &str,
+    ) -> Result<TransportResponse, String> {
+        let mut request = Request::get(format!("{}{target}", self.url));
         if let Some(token) = &self.token {
             request = request.header(header::API_TOKEN, token);
         }

@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use kenger_types::api::path;
+
 use super::api::Api;
 use super::transport::TransportResponse;
 
@@ -38,6 +40,14 @@ impl SseStream {
     /// The member refuses, or does not answer.
     pub async fn open_with(api: &Api, after: Option<u64>, query: &str) -> Result<Self, String> {
         Ok(Self { response: api.watch(after, query).await?, parser: SseParser::default() })
+    }
+
+    /// Subscribes like [`SseStream::open`], to the configuration.
+    ///
+    /// # Errors
+    /// The member refuses, or does not answer.
+    pub async fn open_config(api: &Api, after: Option<u64>) -> Result<Self, String> {
+        Ok(Self { response: api.open_feed(after, path::CONFIG_WATCH).await?, parser: SseParser::default() })
     }
 
     /// Returns the next event; `None` when the stream has ended or broken.

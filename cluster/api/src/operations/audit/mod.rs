@@ -4,7 +4,7 @@ mod rights;
 mod view;
 
 use kenger_cluster::has_auto_rollouts;
-use kenger_cluster::state::audit::{AuditRecord, Delta, Subject, Value};
+use kenger_cluster::state::audit::{AuditRecord, Delta};
 use kenger_cluster::state::{Command, Proposal, Rejection, State};
 use kenger_types::audit::{
     AuditEntry, AuditPage, PAGE_DEFAULT_ENTRIES, PAGE_MAX_ENTRIES, Since, Undo, Undone,
@@ -145,12 +145,8 @@ pub(crate) async fn undo(
     let namespaces: Vec<_> = deltas.iter().filter_map(|delta| rights::namespace(&state, delta)).collect();
     check_holds(&state, revision, &namespaces)?;
 
-    let _turn = match deltas.first().map(|delta| (&delta.target.subject, &delta.before)) {
-        Some((Subject::Config(key), Some(Value::Config { value, description }))) => {
-            config::check_share(api, caller, key, value, description).await?
-        }
-        _ => None,
-    };
+    let config_writes: Vec<_> = deltas.iter().filter_map(|delta| delta.config_undo()).collect();
+    let _turn = config::check_share(api, caller, &config_writes).await?;
 
     let command = Command::Undo { revision };
     let has_routes = deltas.iter().any(|delta| delta.target.subject.kind() == Route::NAME);
