@@ -1,34 +1,33 @@
 //! `kenger restore` and `kenger recover`: begin a new cluster with the state of another one.
 
 use std::fmt::Display;
-use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
 use futures_util::future::join_all;
-use kenger_api::restore::{open_access, prepare};
+use kenger_api::restore::{CurrentTokens, keep_tokens, open_access, prepare};
 use kenger_cluster::backup::{self, BackupError, BackupFile, ReplacedState, Survivor};
 use kenger_cluster::state::State;
 use kenger_cluster::{Env, Inheritance, Member, MemberConfig, PIN_FILE, StartError, doctor, inheritance};
 use kenger_deploy::process::exit;
 use kenger_deploy::process::runtime::block_on;
 use kenger_types::trust::{self, Pin};
-use kenger_types::{MemberId, Timestamp};
-use nix::unistd::{geteuid, setegid, seteuid};
+use kenger_types::{Invalid, MemberId, Timestamp};
 use thiserror::Error;
 
 use crate::machine;
+use crate::machine::later_tokens::{self, NOTHING_TO_KEEP};
+use crate::machine::owner::DirectoryOwner;
 use crate::machine::restore::{MachineArgs, Restore, describe_applications};
 use crate::settings::{self, Arguments};
 
 const AS_OF_BACKUP: &str =
     "as of the backup: later revocations are undone, so repeat them. Tokens issued since are lost";
-const AS_OF_DIRECTORY: &str = "as of the newer data directory: repeat any revocation that this member has missed. Tokens issued after the backup are lost";
-const AS_OF_DRY_RUN: &str =
-    "as of the backup. The restore itself keeps closed what a newer data directory has closed";
+const AS_OF_DIRECTORY: &str =
+    "as of the newer data directory: repeat any revocation that this member has missed";
+const AS_OF_DRY_RUN: &str = "as of the backup. The restore itself keeps closed what a newer data directory has closed, and names the tokens that it would lose";
 const AS_OF_SURVIVOR: &str = "as of the last entry: repeat any later revocation";
 
 #[derive(Args)]
@@ -39,6 +38,9 @@ pub(crate) struct RestoreCommand {
     /// Copy of the lost server's /etc/kenger/peer-secret
     #[arg(long, visible_alias = "secret-file", value_name = "FILE")]
     secret: Option<PathBuf>,
+    /// Keep the active tokens that were issued after the backup; needs the newer data directory
+    #[arg(long)]
+    keep_tokens: bool,
     #[command(flatten)]
     options: Options,
     #[command(flatten)]
@@ -107,11 +109,11 @@ pub(crate) fn restore(command: &RestoreCommand) -> ExitCode {
             describe(file).and_then(|backup| print_open(backup.state(), AS_OF_BACKUP)),
         );
     }
-    report(&options.settings, "kenger restore", |config| restore_to(file, options, &config))
+    report(&options.settings, "kenger restore", |config| restore_to(command, &config))
 }
 
 fn restore_machine(command: &RestoreCommand) -> Result<ExitCode, Problem> {
-    let RestoreCommand { file, secret, options, machine } = command;
+    let RestoreCommand { file, secret, keep_tokens, options, machine } = command;
     let backup = if options.dry_run { describe(file)? } else { BackupFile::read(&Env::system(), file)? };
     let secret = secret.as_deref();
     secret.map_or(Ok(()), |secret| check_secret(secret, backup.state()))?;
@@ -121,7 +123,9 @@ fn restore_machine(command: &RestoreCommand) -> Result<ExitCode, Problem> {
         describe_applications(backup.state(), None);
         return Ok(exit::OK.into());
     }
-    Ok(kenger_deploy::block_on(Restore { file, backup: &backup, secret, yes: options.yes }.run(machine)))
+    Ok(kenger_deploy::block_on(
+        Restore { file, backup: &backup, secret, keep_tokens: *keep_tokens, yes: options.yes }.run(machine),
+    ))
 }
 
 /// Fails unless a new member with this secret could unseal the state's keys.
@@ -178,7 +182,8 @@ fn describe(file: &Path) -> Result<BackupFile, Problem> {
     Ok(backup)
 }
 
-fn restore_to(file: &Path, options: &Options, config: &MemberConfig) -> Result<(), Problem> {
+fn restore_to(command: &RestoreCommand, config: &MemberConfig) -> Result<(), Problem> {
+    let RestoreCommand { file, keep_tokens, options, .. } = command;
     let (env, mut backup) = (Env::system(), describe(file)?);
     let MemberConfig { id, members, data_dir, .. } = config;
     if config.joins {
@@ -194,13 +199,13 @@ fn restore_to(file: &Path, options: &Options, config: &MemberConfig) -> Result<(
         );
         return Err(Problem::Refused(why));
     }
-    act_as_owner(data_dir)?;
+    let _owner = DirectoryOwner::assume(data_dir)?;
     let running = ids(block_on(running_members(&env, config))?.into_iter());
     // Reading the store writes to it.
     if options.dry_run {
         print_open(backup.state(), AS_OF_DRY_RUN)?;
     } else if running.is_none() {
-        close_access(&env, &mut backup, config)?;
+        adjust_access(&env, &mut backup, config, *keep_tokens)?;
     }
     print_inheritance(config, backup.state())?;
     let used_by = Member::joined_as(&env, data_dir);
@@ -237,8 +242,13 @@ fn restore_to(file: &Path, options: &Options, config: &MemberConfig) -> Result<(
     ))
 }
 
-/// Closes in the backup what the replaced state has closed, and prints the result.
-fn close_access(env: &Env, backup: &mut BackupFile, config: &MemberConfig) -> Result<(), Problem> {
+/// Closes in the backup what the replaced state has closed, keeps its new tokens on request, and prints the result.
+fn adjust_access(
+    env: &Env,
+    backup: &mut BackupFile,
+    config: &MemberConfig,
+    keeps_tokens: bool,
+) -> Result<(), Problem> {
     ReplacedState::check_unused(env, &config.data_dir)?;
     let read = block_on(ReplacedState::read(env, backup, &config.data_dir, config.store))?;
     if let Err(error) = &read {
@@ -246,11 +256,23 @@ fn close_access(env: &Env, backup: &mut BackupFile, config: &MemberConfig) -> Re
     }
 
     let replaced = read.as_ref().ok().and_then(Option::as_ref);
-    let closed = prepare(backup, replaced, now()).map_err(|error| Problem::Refused(error.to_string()))?;
+    let newer = replaced.filter(|replaced| replaced.is_newer()).map(ReplacedState::state);
+    if keeps_tokens && newer.is_none() {
+        return Err(Problem::Refused(NOTHING_TO_KEEP.to_owned()));
+    }
+    let refused = |error: Invalid| Problem::Refused(error.to_string());
+    let closed = prepare(backup, replaced, now()).map_err(refused)?;
     closed.into_iter().try_for_each(|line| print("closed", line))?;
 
-    let is_newer = replaced.is_some_and(ReplacedState::is_newer);
-    print_open(backup.state(), if is_newer { AS_OF_DIRECTORY } else { AS_OF_BACKUP })
+    let Some(newer) = newer else { return print_open(backup.state(), AS_OF_BACKUP) };
+    print_open(backup.state(), AS_OF_DIRECTORY)?;
+
+    let later = CurrentTokens::of(newer, now()).missing_from(backup.state());
+    later_tokens::describe(&later, keeps_tokens).iter().try_for_each(print_line)?;
+    if keeps_tokens {
+        keep_tokens(backup, newer, now()).map_err(refused)?;
+    }
+    Ok(())
 }
 
 fn print_open(state: &State, advice: &str) -> Result<(), Problem> {
@@ -272,7 +294,7 @@ async fn running_members(env: &Env, config: &MemberConfig) -> Vec<MemberId> {
 
 fn recover_in(options: &Options, config: &MemberConfig) -> Result<(), Problem> {
     let (env, data_dir) = (Env::system(), &config.data_dir);
-    act_as_owner(data_dir)?;
+    let _owner = DirectoryOwner::assume(data_dir)?;
     let next = "Start this member now. It forms a new cluster, which replaces the old one: gateways and services follow it, and \
          members of the old cluster are rejected. Then add members: start each with an empty data directory and the setting \
          `join`, or run `kengerctl member add`. Their old directories may still have lost writes: keep them.";
@@ -307,16 +329,6 @@ fn recover_in(options: &Options, config: &MemberConfig) -> Result<(), Problem> {
     confirm("create a new cluster from this state", options.yes)?;
     print_moved(survivor.recover()?.as_deref())?;
     print_line(&format!("\n{next}"))
-}
-
-/// If `root` runs the command, the member must still be able to use the files in its data directory.
-fn act_as_owner(data_dir: &Path) -> Result<(), Problem> {
-    if geteuid().is_root()
-        && let Ok(owner) = fs::metadata(data_dir)
-    {
-        setegid(owner.gid().into()).and_then(|()| seteuid(owner.uid().into())).map_err(io::Error::from)?;
-    }
-    Ok(())
 }
 
 fn content(state: &State) -> String {

@@ -1,8 +1,9 @@
 //! Sets a server up: `init`, `invite`, `join`, `restore` and `retire`. The result is ordinary settings files, which the operator may
 //! edit. The crate `kenger-deploy` knows where those are, and runs applications on the server.
 //!
-//! Modules use each other in one direction: [`nat`], [`secret`], [`services`] ← [`firewall`], [`foreground`] ← [`setup`] ← [`init`],
-//! [`join`], [`invite`], [`retire`] ← [`restore`]. [`compose`] has the services of the Compose files, and no other module uses it.
+//! Modules use each other in one direction: [`nat`], [`owner`], [`secret`], [`services`] ← [`firewall`], [`foreground`] ← [`setup`] ←
+//! [`init`], [`join`], [`invite`], [`later_tokens`], [`retire`] ← [`restore`]. [`compose`] has the services of the Compose files, and no
+//! other module uses it.
 
 pub(crate) mod compose;
 mod firewall;
@@ -10,7 +11,9 @@ mod foreground;
 pub(crate) mod init;
 pub(crate) mod invite;
 pub(crate) mod join;
+pub(crate) mod later_tokens;
 mod nat;
+pub(crate) mod owner;
 pub(crate) mod restore;
 pub(crate) mod retire;
 pub(crate) mod secret;

@@ -20,6 +20,7 @@ use kenger_types::api::NodeDelete;
 use kenger_types::inventory::DeployCommands;
 use kenger_types::{ClusterId, Share, Timestamp, parse};
 
+use super::later_tokens::{self, NOTHING_TO_KEEP};
 pub(crate) use super::setup::MachineArgs;
 use super::setup::Setup;
 use super::{init, secret};
@@ -36,6 +37,7 @@ pub(crate) struct Restore<'a> {
     pub(crate) backup: &'a BackupFile,
     /// A file whose secret unseals the backup.
     pub(crate) secret: Option<&'a Path>,
+    pub(crate) keep_tokens: bool,
     pub(crate) yes: bool,
 }
 
@@ -56,6 +58,14 @@ impl Restore<'_> {
             let message = "add --secret with a copy of the lost server's /etc/kenger/peer-secret, or --config with a \
                            member's settings. If the secret is lost, run `kenger init` first";
             return Err(CommandError::Usage(message.to_owned()));
+        }
+        if is_new && self.keep_tokens {
+            return Err(CommandError::Usage(NOTHING_TO_KEEP.to_owned()));
+        }
+        // Before the question, so that the operator can still add the flag. The restore itself lists them again.
+        if !is_new && !self.yes {
+            let tokens = later_tokens::find(layout, self.backup).await.unwrap_or_default();
+            later_tokens::describe(&tokens, self.keep_tokens).iter().for_each(|line| say(line));
         }
         if !is_new || layout.context()?.is_some() {
             let written_at = Timestamp::from_unix_ms(self.backup.written_at_ms());
@@ -98,7 +108,10 @@ impl Restore<'_> {
 
         // In another process, because it takes the identity of the directory's owner.
         let config = format!("--config={}", layout.settings(Service::Member).display());
-        let arguments = ["restore", "--yes", &config, "--", &self.file.to_string_lossy()];
+        let file = self.file.to_string_lossy();
+        let mut arguments = vec!["restore", "--yes", &config];
+        arguments.extend(self.keep_tokens.then_some("--keep-tokens"));
+        arguments.extend(["--", &file]);
         let output =
             systemd::run(&systemd::own_path()?.to_string_lossy(), &arguments).await.map_err(|error| {
                 let remedy =

@@ -32,6 +32,10 @@ impl<P: Program> Arguments<P> {
         Self { flags, file: None, check_only: false, program: PhantomData }
     }
 
+    pub(crate) fn from_file(file: String) -> Self {
+        Self { file: Some(file), ..Self::from_flags(&[]) }
+    }
+
     /// Returns true without any flag or file.
     pub(crate) fn is_empty(&self) -> bool {
         self.flags.is_empty() && self.file.is_none() && std::env::var_os(file_variable::<P>()).is_none()

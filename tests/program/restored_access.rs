@@ -156,3 +156,44 @@ async fn what_the_newer_directory_has_closed_stays_closed_and_without_it_the_res
     eventually("the backup's CA is back", async || ca(&cluster).await == first_ca).await;
     check_history(&cluster, &mut seen).await;
 }
+
+#[tokio::test]
+async fn tokens_issued_after_the_backup_are_named_first_and_kept_only_on_request() {
+    let mut cluster = Cluster::start(1).await;
+    let old = admin(&cluster, "shop").await;
+    let same_name = admin(&cluster, "edge").await;
+    let file = back_up(&cluster, "older.backup").await;
+
+    revoke(&cluster, "edge").await;
+    let rotated = [admin(&cluster, "shop-2").await, admin(&cluster, "edge").await, "listed".to_owned()];
+    revoke(&cluster, "shop").await;
+    post(&cluster, &rotated[1], "/api/inventory/claim", json!({"machine": "127.0.0.9"})).await;
+    let listed = json!({"key": "api_tokens", "value": ["listed"], "value_type": "json"});
+    post(&cluster, TOKEN, "/api/config/add", listed).await;
+    cluster.kill(1);
+
+    let tokens = ["token \"shop-2\" (admin)", "token \"edge\" (admin)", "1 of the tokens in api_tokens"];
+    for (flags, fate) in [(&[][..], "lost"), (&["--keep-tokens"], "kept")] {
+        let (code, output) = run(&cluster, 1, "restore", &[&[&*file], flags].concat());
+        assert!(code == 64 && output.contains("use --yes"), "{output}");
+        assert!(tokens.iter().all(|token| output.contains(&format!("{fate}        {token}"))), "{output}");
+    }
+
+    for (flags, is_kept) in [(&["--yes", "--keep-tokens"][..], true), (&["--yes"], false)] {
+        let (code, output) = run(&cluster, 1, "restore", &[&[&*file], flags].concat());
+        assert_eq!(code, 0, "{output}");
+        restore(&mut cluster, &[]).await;
+        for token in &rotated {
+            assert_eq!(is_accepted(&cluster, token).await, is_kept, "{token}");
+        }
+        assert!(!is_accepted(&cluster, &old).await && !is_accepted(&cluster, &same_name).await);
+        let claims =
+            request(&cluster, Method::GET, "/api/inventory/claims").bearer_auth(TOKEN).send().await.unwrap();
+        assert_eq!(claims.text().await.unwrap().contains("127.0.0.9"), is_kept);
+        cluster.kill(1);
+    }
+
+    fs::remove_dir_all(cluster.data_dir(1)).unwrap();
+    let (code, output) = run(&cluster, 1, "restore", &[&file, "--yes", "--keep-tokens"]);
+    assert!(code == 64 && output.contains("nothing was restored"), "{output}");
+}

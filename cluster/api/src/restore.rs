@@ -1,18 +1,22 @@
-//! Keeps a restored backup from granting access that has been withdrawn since, and lists the access that it grants.
+//! Keeps a restored backup from granting access that has been withdrawn since, and lists the access that it grants
+//! or loses.
 
 use std::collections::{BTreeSet, HashSet};
 
 use kenger_cluster::backup::{BackupFile, ReplacedState};
-use kenger_cluster::state::{Command, ResourceWrite, State, Typed};
+use kenger_cluster::state::{Command, ConfigWrite, ResourceWrite, State, Typed};
 use kenger_types::config::{API_TOKENS, ConfigValue, ValueType};
+use kenger_types::token::{Rights, TokenInfo, TokenSource, TokenStatus};
 use kenger_types::webhook::WebhookStatus;
 use kenger_types::{Invalid, NamespaceName, ServiceVersion, Share, Timestamp};
+use serde_json::Value;
 
 use crate::access::api_tokens;
 use crate::access::issued::{IssuedToken, TokenEnd};
 use crate::access::session::Session;
+use crate::operations::inventory::StoredClaim;
 use crate::tls::TlsMode;
-use crate::token::TOKENS_MAX;
+use crate::token::{TOKENS_MAX, TokenHash};
 
 /// Prepares a backup for its restore: ends all sessions, and closes what the replaced state has closed. Returns a line
 /// about each thing that it has taken from that state.
@@ -47,7 +51,7 @@ pub fn prepare(
             None => continue,
         }
         writes.push(ResourceWrite::put(name, &token)?);
-        closed.push(describe(name, &token));
+        closed.push(describe(name, &token.terms.rights));
     }
 
     if let Some(newer) = replaced.filter(|replaced| replaced.is_newer()).map(ReplacedState::state) {
@@ -66,11 +70,86 @@ pub fn prepare(
     Ok(closed)
 }
 
+/// The tokens of a cluster that a backup is about to replace.
+pub struct CurrentTokens {
+    /// As `token/list` has them.
+    pub listed: Vec<TokenInfo>,
+    /// The value of the entry `api_tokens`.
+    pub api_tokens: Option<Value>,
+}
+
+impl CurrentTokens {
+    pub fn of(state: &State, now: Timestamp) -> Self {
+        let issued = state.resources::<IssuedToken>();
+        Self {
+            listed: issued.map(|token| token.value.info(token.record.key.name.as_str(), now)).collect(),
+            api_tokens: state.config_entry(API_TOKENS).map(|entry| entry.value.value()),
+        }
+    }
+
+    /// Returns a line about each active token that the backup's state lacks.
+    pub fn missing_from(&self, restored: &State) -> Vec<String> {
+        let issued = self.issued_after(restored).map(|token| describe(&token.name, &token.rights));
+        let listed = self.listed_after(restored).len();
+        issued.chain((listed > 0).then(|| format!("{listed} of the tokens in {API_TOKENS}"))).collect()
+    }
+
+    fn issued_after(&self, restored: &State) -> impl Iterator<Item = &TokenInfo> {
+        self.listed.iter().filter(|token| {
+            let earlier = restored.resource::<IssuedToken>(&token.name);
+            token.source == TokenSource::Issued
+                && token.status == TokenStatus::Active
+                && earlier.map(|earlier| earlier.value.created_at) != token.created_at
+        })
+    }
+
+    fn listed_after(&self, restored: &State) -> Vec<TokenHash> {
+        let known: HashSet<_> = api_tokens::hashes(restored).into_iter().collect();
+        self.api_tokens.iter().flat_map(api_tokens::hashes_in).filter(|hash| !known.contains(hash)).collect()
+    }
+}
+
+/// After [`prepare`], adds the active tokens that only the newer state has. Machines keep their claims, by which
+/// `kenger retire` finds their tokens.
+///
+/// # Errors
+/// The backup's state rejects a change.
+pub fn keep_tokens(backup: &mut BackupFile, newer: &State, now: Timestamp) -> Result<(), Invalid> {
+    let current = CurrentTokens::of(newer, now);
+    let restored = backup.state();
+    let names: BTreeSet<_> = current.issued_after(restored).map(|token| token.name.as_str()).collect();
+
+    let mut writes = Vec::new();
+    for name in &names {
+        writes.extend(newer.resource::<IssuedToken>(name).map(|it| ResourceWrite::put(name, &it.value)));
+        writes.extend(newer.resource::<StoredClaim>(name).map(|it| ResourceWrite::put(name, &it.value)));
+    }
+
+    // As for a new token, ended ones make room.
+    let others =
+        || restored.resources::<IssuedToken>().filter(|it| !names.contains(it.record.key.name.as_str()));
+    let excess = (others().count() + names.len()).saturating_sub(TOKENS_MAX);
+    for ended in others().filter(|token| token.value.end(now).is_some()).take(excess) {
+        let name = ended.record.key.name.as_str();
+        writes
+            .extend([ResourceWrite::delete::<IssuedToken>(name), ResourceWrite::delete::<StoredClaim>(name)]);
+    }
+    let mut commands = vec![Command::write_resources(writes.into_iter().collect::<Result<Vec<_>, _>>()?)];
+
+    // `prepare` has removed all that the newer list lacks.
+    if let Some(entry) = newer.config_entry(API_TOKENS).filter(|_| !current.listed_after(restored).is_empty())
+    {
+        let writes = vec![ConfigWrite::put(&entry.key, &entry.value, Some(&entry.description))];
+        commands.push(Command::WriteConfig { writes });
+    }
+    commands.into_iter().try_for_each(|command| backup.amend(command, now.unix_ms()))
+}
+
 /// Returns a line about each kind of access that a cluster with this state grants.
 pub fn open_access(state: &State, now: Timestamp) -> Vec<String> {
     let active = state.resources::<IssuedToken>().filter(|token| token.value.end(now).is_none());
     let mut open: Vec<_> =
-        active.map(|token| describe(token.record.key.name.as_str(), &token.value)).collect();
+        active.map(|token| describe(token.record.key.name.as_str(), &token.value.terms.rights)).collect();
 
     let listed = api_tokens::hashes(state).len();
     open.extend((listed > 0).then(|| format!("{listed} of the tokens in {API_TOKENS}")));
@@ -96,8 +175,7 @@ pub fn has_token(state: &State, name: &str) -> bool {
     state.resource::<IssuedToken>(name).is_some()
 }
 
-fn describe(name: &str, token: &IssuedToken) -> String {
-    let rights = &token.terms.rights;
+fn describe(name: &str, rights: &Rights) -> String {
     if rights.invites.is_empty() {
         format!("token {name:?} ({})", rights.role)
     } else {

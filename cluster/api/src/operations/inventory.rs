@@ -28,7 +28,7 @@ type Writes = Vec<Result<ResourceWrite, Invalid>>;
 
 /// Has the name of its token. As a part of the token's record, a claim could make a revocation's compare-and-set fail.
 #[derive(Serialize, Deserialize)]
-struct StoredClaim {
+pub(crate) struct StoredClaim {
     hash: TokenHash,
     claim: TokenClaim,
 }
