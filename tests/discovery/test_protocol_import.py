@@ -72,7 +72,8 @@ def test_a_consul_export_replaces_only_on_request(cluster, run):
     assert run(export, "--dry-run", "--overwrite")[-1].endswith("(dry run)")
     with pytest.raises(subprocess.CalledProcessError, match="status 73"):
         run(export)
-    assert run(export, "--overwrite")[-2:] == ["~ consul/moved/text", "2 added, 1 replaced, 0 unchanged"]
+    *_, replaced, summary = run(export, "--overwrite")
+    assert (replaced, summary.partition(" (revision ")[0]) == ("~ consul/moved/text", "2 added, 1 replaced, 0 unchanged")
 
     listed = fetch(cluster.api, "/v1/kv/moved/?recurse")
     assert [(it["Value"], it["Flags"]) for it in json.loads(listed)] == [(None, 3), ("/w==", 3), ("YQ==", 3)]
@@ -84,7 +85,7 @@ def test_a_bad_file_changes_nothing_and_names_the_cause(cluster, run, capfd):
     before = cluster.ctl("config", "list", "-o", "json")
     good = ("a", b"a")
     for content, cause in [
-        (b"", "neither"),
+        (b"", "empty"),
         (exported(good)[:-1], "line 1"),
         (b'[{"key": "a"}]', "`value`"),
         (b'[{"key": "a", "value": "?"}]', "base64"),

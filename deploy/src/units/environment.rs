@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use kenger_types::parse::env_file::{self, Assignment};
 use kenger_types::{Invalid, parse};
 
 use super::names;
@@ -10,8 +11,7 @@ use crate::machine::layout::{Access, Layout};
 /// Precedes the name of a variable that [affects the loader](Variable::affects_loader) until the application's program starts.
 const INERT_PREFIX: &str = "_KENGER_APP_";
 
-/// What a backslash escapes between double quotes, in a user's file and in systemd's.
-const DOTENV_ESCAPES: &[char] = &['n', '"', '\\'];
+/// What a backslash escapes between double quotes in systemd's files.
 const SYSTEMD_ESCAPES: &[char] = &['"', '\\', '`', '$'];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,16 +25,7 @@ pub(super) struct Variable {
 impl Variable {
     pub(super) fn new(name: &str, value: String) -> Result<Self, String> {
         let name = name.trim_start_matches(INERT_PREFIX);
-        let is_name = name.starts_with(|char: char| !char.is_ascii_digit())
-            && name.chars().all(|char| char.is_ascii_alphanumeric() || char == '_');
-        if !is_name {
-            return Err(
-                "the name of a variable has only letters, digits and _, and begins with no digit".to_owned()
-            );
-        }
-        if value.contains(['\0', '\u{feff}', '\u{fffe}', '\u{ffff}']) {
-            return Err(format!("{name} contains a NUL or a byte order mark"));
-        }
+        env_file::check(name, &value)?;
         Ok(Self { name: name.to_owned(), value, may_expand: false })
     }
 
@@ -66,15 +57,14 @@ impl Variable {
     }
 }
 
-/// Reads a `.env` file. Unlike a shell, it substitutes nothing, so a password may contain `$`.
+/// Reads a `.env` file.
 pub(super) fn read(path: &Path) -> Result<Vec<Variable>, Invalid> {
     // `kenger restore` names a file that `install` has written.
     if path.to_string_lossy().starts_with(&*Layout::System.app_file(names::PREFIX).to_string_lossy()) {
         return read_installed(path);
     }
 
-    let text = parse::read_text(path)?.replace("\r\n", "\n").replace('\r', "\n");
-    parse_file(path, &text, DOTENV_ESCAPES)
+    variables(path, env_file::dotenv(&parse::read_text(path)?), true)
 }
 
 /// Writes the file for `EnvironmentFile=`, which only root can read. Units and command lines are visible to all users.
@@ -99,7 +89,7 @@ pub(super) fn renaming_option(variables: &[Variable]) -> Option<String> {
 pub(super) fn read_installed(path: &Path) -> Result<Vec<Variable>, Invalid> {
     let text =
         std::fs::read_to_string(path).map_err(|error| Invalid(format!("{}: {error}", path.display())))?;
-    parse_file(path, &text, SYSTEMD_ESCAPES)
+    variables(path, env_file::with_escapes(&text, SYSTEMD_ESCAPES), false)
 }
 
 /// Sorts variables by name, and keeps the last value of each.
@@ -110,67 +100,19 @@ pub(super) fn merge(mut variables: Vec<Variable>) -> Vec<Variable> {
     variables
 }
 
-fn parse_file(path: &Path, text: &str, escapes: &[char]) -> Result<Vec<Variable>, Invalid> {
-    let mut variables = Vec::new();
-    let mut rest = text.trim_start();
-    while !rest.is_empty() {
-        let (variable, after) = statement(rest, escapes).map_err(|error| {
-            let line = parse::line_at(text, text.len() - rest.len());
-            Invalid(format!("{}, line {line}: {error}", path.display()))
-        })?;
-        variables.extend(variable);
-        rest = after.trim_start();
-    }
-    Ok(variables)
-}
-
-/// Reads a comment or an assignment, and also returns the text after it.
-fn statement<'a>(text: &'a str, escapes: &[char]) -> Result<(Option<Variable>, &'a str), String> {
-    let (line, after_line) = split_line(text);
-    if line.starts_with('#') {
-        return Ok((None, after_line));
-    }
-
-    let (name, unquoted) = line.split_once('=').ok_or("expected NAME=VALUE")?;
-    let from_value = &text[line.len() - unquoted.trim_start().len()..];
-    let name =
-        name.strip_prefix("export").filter(|name| name.starts_with([' ', '\t'])).unwrap_or(name).trim();
-
-    let (value, rest) = match unquoted.trim_start().chars().next() {
-        Some(quote @ ('"' | '\'')) => quoted(&from_value[1..], quote, escapes)?,
-        Some('“' | '‘') => return Err("the value has typographic quotes; use \" or '".to_owned()),
-        _ => {
-            let end = [" #", "\t#"].iter().filter_map(|start| unquoted.find(start)).min();
-            (unquoted[..end.unwrap_or(unquoted.len())].trim().to_owned(), after_line)
-        }
+fn variables(
+    path: &Path,
+    parsed: Result<Vec<Assignment>, Invalid>,
+    may_expand: bool,
+) -> Result<Vec<Variable>, Invalid> {
+    let convert = |Assignment { name, value, is_literal }| {
+        Ok(Variable {
+            may_expand: may_expand && !is_literal,
+            ..Variable::new(&name, value).map_err(Invalid)?
+        })
     };
-    let may_expand = escapes == DOTENV_ESCAPES && !unquoted.trim_start().starts_with('\'');
-    Ok((Some(Variable { may_expand, ..Variable::new(name, value)? }), rest))
-}
-
-/// Reads a value up to its closing quote, which may be on a later line.
-fn quoted<'a>(text: &'a str, quote: char, escapes: &[char]) -> Result<(String, &'a str), String> {
-    let mut value = String::new();
-    let mut chars = text.chars();
-    loop {
-        match chars.next().ok_or("the closing quote is missing")? {
-            '\\' if quote == '"' && chars.as_str().starts_with(escapes) => {
-                value.extend(chars.next().map(|escaped| if escaped == 'n' { '\n' } else { escaped }));
-            }
-            char if char == quote => break,
-            char => value.push(char),
-        }
-    }
-
-    let (trailing, rest) = split_line(chars.as_str());
-    match trailing.trim_start().chars().next() {
-        None | Some('#') => Ok((value, rest)),
-        Some(_) => Err("there is text after the closing quote".to_owned()),
-    }
-}
-
-fn split_line(text: &str) -> (&str, &str) {
-    text.split_once('\n').unwrap_or((text, ""))
+    let variables = parsed.and_then(|assignments| assignments.into_iter().map(convert).collect());
+    variables.map_err(|error| Invalid(format!("{}, {error}", path.display())))
 }
 
 #[cfg(test)]
@@ -197,7 +139,9 @@ mod tests {
         let variables = ["A=old", "LD_B= $x `y` \"z\" \\n \\\r\n# é'", "A="]
             .map(|flag| Variable::from_flag(flag).unwrap());
         let text: String = variables.iter().map(Variable::line).collect();
-        let read = merge(parse_file(Path::new("env"), &text, SYSTEMD_ESCAPES).unwrap());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        let read = merge(read_installed(file.path()).unwrap());
         assert_eq!(read, [variables[2].clone(), variables[1].clone()]);
     }
 

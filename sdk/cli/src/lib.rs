@@ -11,6 +11,7 @@ mod clock;
 mod command;
 mod confirm;
 pub mod context;
+mod document;
 mod error;
 mod guesses;
 mod idn;

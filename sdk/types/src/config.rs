@@ -237,3 +237,13 @@ pub enum ConfigChange {
         key: ConfigKey,
     },
 }
+
+impl ConfigChange {
+    /// Returns the key of the entry.
+    pub fn key(&self) -> &ConfigKey {
+        match self {
+            ConfigChange::ConfigPut { entry } => &entry.key,
+            ConfigChange::ConfigDeleted { key, .. } => key,
+        }
+    }
+}

@@ -4,6 +4,8 @@
 // The fake members of the SDK's tests.
 mod accept;
 mod config_access;
+mod config_files;
+mod config_programs;
 mod context;
 #[path = "../../../sdk/rust/tests/common/mod.rs"]
 mod fake;

@@ -103,3 +103,31 @@ fn a_placeholder_peer_secret_works_with_a_warning() {
     let status = succeeds(&member, ADMIN, "tls status -o json");
     assert!(status.contains("the peer secret is built in or a placeholder"), "{status}");
 }
+
+#[test]
+fn a_token_like_another_has_its_rights_and_its_whole_lifetime() {
+    let member = start(|_| {});
+    let create = |line: &str| -> serde_json::Value {
+        serde_json::from_str(&succeeds(&member, ADMIN, &format!("token create {line} -o json"))).unwrap()
+    };
+    let lifetime_ms = |token: &serde_json::Value| {
+        let time = |field| serde_json::from_value::<kenger_types::Timestamp>(token[field].clone()).ok();
+        Some(time("expires_at")?.unix_ms() - time("created_at")?.unix_ms())
+    };
+    let old =
+        create("old --role register --ns shop --read-ns bank --read-config a. --write-config b. --ttl 90d");
+    succeeds(&member, ADMIN, "token revoke old");
+
+    let new = create("new --like old");
+    assert_eq!((&new["rights"], lifetime_ms(&new)), (&old["rights"], Some(90 * 86_400_000)));
+    assert_eq!(lifetime_ms(&create("short --like new --ttl 1s")), Some(1_000));
+    create("lasting --role read");
+    assert_eq!(lifetime_ms(&create("next --like lasting")), None);
+
+    for (line, code) in [("--like none", 66), ("--like old --ns bank", 64)] {
+        assert_eq!(
+            kengerctl(&member, ADMIN, &format!("token create other {line}")).status.code(),
+            Some(code)
+        );
+    }
+}

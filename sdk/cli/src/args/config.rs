@@ -1,12 +1,15 @@
 //! The command `config`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use kenger_types::config::ValueType;
-use kenger_types::{ConfigKey, Description, Revision};
+use kenger_types::token::KeyPrefix;
+use kenger_types::{ConfigKey, Description, Invalid, Revision, parse};
 
 use super::values::{Condition, Stale};
+use crate::output::Destination;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
@@ -37,20 +40,22 @@ pub(crate) enum ConfigCommand {
         #[command(flatten)]
         condition: Condition,
     },
-    /// Import the export of a Nacos console, or the output of `consul kv export`
-    Import(ConfigImportArgs),
-    /// Show changes of entries as they happen
-    #[command(after_help = "Example: kengerctl config watch")]
-    Watch {
-        /// Start with the changes after this revision instead of the current state
-        #[arg(long, value_name = "REVISION")]
-        since: Option<Revision>,
-        /// Exit after this many changes
-        #[arg(long, value_name = "NUMBER")]
-        count: Option<u64>,
+    /// Set and delete several entries atomically
+    Batch(ConfigBatchArgs),
+    /// Print entries as a TOML file, which `config import` reads
+    #[command(after_help = "Example: kengerctl config export shop. > shop.toml")]
+    Export {
+        /// Only keys that start with this text
+        prefix: Option<KeyPrefix>,
         #[command(flatten)]
         stale: Stale,
     },
+    /// Import a .env file, or an export of Kenger, Consul or Nacos
+    Import(ConfigImportArgs),
+    /// Run a program with entries as its environment variables
+    Exec(ConfigExecArgs),
+    /// Show changes of entries as they happen, or keep their values in a file
+    Watch(ConfigWatchArgs),
 }
 
 #[derive(Debug, Args)]
@@ -84,11 +89,98 @@ pub(crate) struct ConfigSetArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  kengerctl config import nacos_config_export.zip --dry-run
-  kengerctl config import consul.json --overwrite")]
+  kengerctl config batch shop.db.user=shop2 shop.db.password=s3cret --delete shop.db.url
+  kengerctl config batch shop.limit=30 shop.burst=60 --if-revision shop.limit=1767323045678
+  kengerctl config batch --file batch.json")]
+#[command(arg_required_else_help = true)]
+pub(crate) struct ConfigBatchArgs {
+    /// Set a value. An entry keeps its type, and a new one is a str
+    #[arg(value_name = "KEY=VALUE", value_parser = assignment)]
+    pub(crate) set: Vec<(ConfigKey, String)>,
+    /// Delete an entry if it exists; repeatable
+    #[arg(long, value_name = "KEY")]
+    pub(crate) delete: Vec<ConfigKey>,
+    /// Change nothing unless this key of the batch has this revision; 0 if it must not exist; repeatable
+    #[arg(long, value_name = "KEY=REVISION", value_parser = condition)]
+    pub(crate) if_revision: Vec<(ConfigKey, Revision)>,
+    /// Read the batch as the JSON of the API's config/batch, from standard input if FILE is -
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["set", "delete", "if_revision"])]
+    pub(crate) file: Option<PathBuf>,
+}
+
+fn assignment(text: &str) -> Result<(ConfigKey, String), Invalid> {
+    let (key, value) = text.split_once('=').ok_or_else(|| Invalid("expected KEY=VALUE".to_owned()))?;
+    Ok((parse::trim(key).parse()?, value.to_owned()))
+}
+
+fn condition(text: &str) -> Result<(ConfigKey, Revision), Invalid> {
+    let pair = text.rsplit_once('=').and_then(|(key, revision)| Some((key, parse::integer(revision)?)));
+    let (key, revision) = pair.ok_or_else(|| Invalid("expected KEY=REVISION".to_owned()))?;
+    Ok((parse::trim(key).parse()?, Revision(revision)))
+}
+
+/// Parses a prefix that the names of variables follow. `shop` would also select `shopping.url`, and turn `URL` into `shopURL`.
+fn variable_prefix(text: &str) -> Result<KeyPrefix, Invalid> {
+    let prefix: KeyPrefix = parse::trim(text).parse()?;
+    if prefix.as_str().ends_with(char::is_alphanumeric) {
+        return Err(Invalid(format!("the prefix must end with a separator, as in \"{}.\"", prefix.as_str())));
+    }
+    Ok(prefix)
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  kengerctl config exec shop. -- node server.js
+  kenger run --ns shop --port 3000 -- kengerctl config exec shop. -- node server.js")]
+pub(crate) struct ConfigExecArgs {
+    /// Start of the keys. With shop., the entry shop.db.url becomes the variable DB_URL
+    #[arg(value_parser = variable_prefix)]
+    pub(crate) prefix: KeyPrefix,
+    /// Program and arguments, which replace this process
+    #[arg(last = true, required = true, value_name = "PROGRAM")]
+    pub(crate) command: Vec<OsString>,
+    #[command(flatten)]
+    pub(crate) stale: Stale,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  kengerctl config watch
+  kengerctl config watch shop. --output /etc/shop/config.json --then 'systemctl reload shop'")]
+pub(crate) struct ConfigWatchArgs {
+    /// Only keys that start with this text
+    pub(crate) prefix: Option<KeyPrefix>,
+    // It has the id of the global option, and so replaces it.
+    /// Keep the values in this JSON file; or the output format: table, wide or json
+    #[arg(short, long, value_name = "FILE|FORMAT", value_parser = Destination::parse)]
+    pub(crate) output: Option<Destination>,
+    /// Run this shell command after each change of the file
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) then: Option<String>,
+    /// Start with the changes after this revision instead of the current state
+    #[arg(long, value_name = "REVISION")]
+    pub(crate) since: Option<Revision>,
+    /// Exit after this many changes
+    #[arg(long, value_name = "NUMBER")]
+    pub(crate) count: Option<u64>,
+    #[command(flatten)]
+    pub(crate) stale: Stale,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  kengerctl config import shop.toml --overwrite
+  kengerctl config import .env --prefix shop.
+  kengerctl config import nacos_config_export.zip --dry-run")]
 pub(crate) struct ConfigImportArgs {
-    /// Zip file of Nacos or JSON file of Consul, or - for standard input
+    /// Output of `config export`, `config list -o json` or `consul kv export`, zip file of Nacos, or .env file; - for standard input
     pub(crate) file: PathBuf,
+    /// Read a .env file, and put this text before its names
+    #[arg(long, value_parser = variable_prefix, conflicts_with = "nacos_namespace")]
+    pub(crate) prefix: Option<KeyPrefix>,
     /// Id of the Nacos namespace, which the export does not contain [default: public]
     #[arg(long, value_name = "ID")]
     pub(crate) nacos_namespace: Option<String>,

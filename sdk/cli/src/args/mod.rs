@@ -25,6 +25,7 @@ mod webhook;
 
 use std::time::Duration;
 
+use clap::builder::{EnumValueParser, TypedValueParser};
 use clap::{ArgAction, Args, Parser, Subcommand};
 use clap_complete::Shell;
 use kenger_sdk::{Client, Credentials};
@@ -33,7 +34,7 @@ use kenger_types::{Invalid, NamespaceName, Revision, parse};
 
 use crate::context::{Context, Contexts};
 use crate::error::{CommandError, EXIT_CODES};
-use crate::output::{Format, Output};
+use crate::output::{Destination, Format, Output};
 
 pub(crate) use audit::{HistoryArgs, UndoArgs};
 pub(crate) use bench::{
@@ -42,7 +43,9 @@ pub(crate) use bench::{
 };
 pub(crate) use certificate::{AcmeCommand, AcmeEnableArgs, CertAddArgs, CertCommand};
 pub(crate) use cluster::{BackupArgs, ClusterCommand, MemberCommand};
-pub(crate) use config::{ConfigCommand, ConfigImportArgs, ConfigSetArgs};
+pub(crate) use config::{
+    ConfigBatchArgs, ConfigCommand, ConfigExecArgs, ConfigImportArgs, ConfigSetArgs, ConfigWatchArgs,
+};
 pub(crate) use context::ContextCommand;
 pub use credentials::CredentialArgs;
 use credentials::variable;
@@ -109,13 +112,13 @@ pub(crate) struct Global {
         short,
         long,
         global = true,
-        value_enum,
+        value_parser = EnumValueParser::<Format>::new().map(Destination::Format),
         ignore_case = true,
-        default_value_t,
+        default_value = "table",
         value_name = "FORMAT",
         hide_possible_values = true
     )]
-    output: Format,
+    output: Destination,
     /// Timeout of a request, including retries on other members; does not end `watch`
     #[arg(long, global = true, default_value = "10s", value_name = "TIME", value_parser = parse::duration)]
     timeout: Duration,
@@ -183,7 +186,7 @@ impl Global {
     }
 
     pub(crate) fn output(&self) -> Output {
-        Output::new(self.output, self.quiet)
+        Output::new(self.output.format(), self.quiet)
     }
 }
 

@@ -29,17 +29,22 @@ pub(crate) enum TokenCommand {
 Examples:
   kengerctl token create ci --role admin --ns shop --ttl 90d
   kengerctl token create edge --role gateway --keys
-  kengerctl token create shop --role register --ns shop --read-ns payments --read-config shop.")]
+  kengerctl token create shop --role register --ns shop --read-ns payments --read-config shop.
+  kengerctl token create shop-2 --like shop")]
 pub(crate) struct TokenCreateArgs {
     /// Name of the token, shown in logs and in the history
     pub(crate) name: TokenName,
     /// Role: read, register, gateway or admin
-    #[arg(long)]
-    pub(crate) role: Role,
+    #[arg(long, required_unless_present = "like")]
+    pub(crate) role: Option<Role>,
+    /// Copy the rights and the lifetime of this token, which may have ended
+    #[arg(long, value_name = "NAME")]
+    #[arg(conflicts_with_all = ["role", "ns", "read_ns", "read_all_ns", "read_config", "write_config", "keys"])]
+    pub(crate) like: Option<String>,
     /// Limit the role to these namespaces [default: all]
     #[arg(long, value_name = "NAME,…", value_parser = parse::list::<NamespaceName>)]
     pub(crate) ns: Vec<List<NamespaceName>>,
-    /// Lifetime, such as 12h or 90d [default: unlimited]
+    /// Lifetime, such as 12h or 90d [default: unlimited, or that of --like]
     #[arg(long, value_name = "TIME", value_parser = parse::seconds)]
     pub(crate) ttl: Option<u32>,
     /// Also allow reading these namespaces

@@ -9,7 +9,6 @@ mod config;
 mod context;
 mod gateway;
 mod guard_reach;
-mod import;
 mod literals;
 mod member;
 mod moved_routes;

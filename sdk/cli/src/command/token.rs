@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use kenger_sdk::Client;
-use kenger_types::token::{Rights, Role, TokenCreate, TokenInfo};
+use kenger_sdk::{Client, Consistency};
+use kenger_types::token::{Rights, Role, TokenCreate, TokenInfo, TokenName};
 
 use super::{consistency, remark_staleness};
 use crate::args::{TokenCommand, TokenCreateArgs};
@@ -26,16 +26,11 @@ pub(super) async fn run(client: &Client, command: TokenCommand, output: Output) 
 }
 
 async fn create(client: &Client, args: TokenCreateArgs, output: Output) -> Result<(), CommandError> {
-    let mut rights = Rights::new(args.role);
-    rights.namespaces.extend(args.ns.concat());
-    rights.read_namespaces.extend(args.read_ns.concat());
-    rights.read_all_namespaces = args.read_all_ns;
-    rights.read_config.extend(args.read_config.concat());
-    rights.write_config.extend(args.write_config.concat());
-    rights.keys = args.keys;
-
-    let mut request = TokenCreate::new(args.name, rights);
-    request.ttl_seconds = args.ttl;
+    let mut request = match args.role {
+        Some(role) => TokenCreate::new(args.name.clone(), rights(role, &args)),
+        None => copy(client, args.name, &args.like.unwrap_or_default()).await?,
+    };
+    request.ttl_seconds = args.ttl.or(request.ttl_seconds);
     let created = client.create_token(&request).await?;
 
     let end = created.info.expires_at.map_or_else(|| "revoked".to_owned(), |at| at.to_string());
@@ -43,10 +38,47 @@ async fn create(client: &Client, args: TokenCreateArgs, output: Output) -> Resul
         "token {} is valid until {end}; save it now, it cannot be shown again",
         request.name
     ));
-    if args.role == Role::Gateway && !args.keys {
+    if request.rights.role == Role::Gateway && !request.rights.keys {
         output.remark("a gateway with --https needs a token that was created with --keys");
     }
     output.value(&created, created.token.clone())
+}
+
+fn rights(role: Role, args: &TokenCreateArgs) -> Rights {
+    let mut rights = Rights::new(role);
+    rights.namespaces.extend(args.ns.concat());
+    rights.read_namespaces.extend(args.read_ns.concat());
+    rights.read_all_namespaces = args.read_all_ns;
+    rights.read_config.extend(args.read_config.concat());
+    rights.write_config.extend(args.write_config.concat());
+    rights.keys = args.keys;
+    rights
+}
+
+/// Returns the request for a token with the rights and the whole lifetime of `model`.
+async fn copy(client: &Client, name: TokenName, model: &str) -> Result<TokenCreate, CommandError> {
+    let tokens = client.tokens(Consistency::Linearizable).await?.data;
+    let mut named = tokens.iter().filter(|token| token.name == model);
+    let Some(token) = named.next() else {
+        return Err(CommandError::NotFound(format!(
+            "there is no token {model:?}; `kengerctl token list` shows all"
+        )));
+    };
+    if named.any(|other| other.rights != token.rights) {
+        return Err(CommandError::Conflict(format!(
+            "several tokens have the name {model:?}; give --role instead"
+        )));
+    }
+
+    // The settings allow grants that this role includes anyway.
+    let rights =
+        if token.rights.is_cluster_admin() { Rights::new(Role::Admin) } else { token.rights.clone() };
+    let mut request = TokenCreate::new(name, rights);
+    if let Some((start, end)) = token.created_at.zip(token.expires_at) {
+        let seconds = end.unix_ms().saturating_sub(start.unix_ms()) / 1_000;
+        request.ttl_seconds = Some(u32::try_from(seconds).unwrap_or(u32::MAX));
+    }
+    Ok(request)
 }
 
 fn table(tokens: &[TokenInfo], wide: bool) -> String {

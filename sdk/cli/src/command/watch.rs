@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use kenger_sdk::{Client, DisconnectReason, Disconnected, Error, WatchEvent, WatchOptions};
+use kenger_sdk::{Client, DisconnectReason, Disconnected, Error, Watch, WatchEvent, WatchOptions};
 use kenger_types::config::ConfigChange;
 use kenger_types::feed::{Change, ChangeEvent, NodeCause, SnapshotEvent};
+use kenger_types::token::ReadablePrefixes;
 use kenger_types::{ErrorCode, NamespaceName, Revision};
 use serde::Serialize;
 
@@ -13,12 +14,91 @@ use crate::error::CommandError;
 use crate::output::config_value::excerpt;
 use crate::output::{Output, count};
 
-/// A line of the JSON output: an event of the feed with its name.
+/// An event of the feed. As a line of the JSON output, it has its name.
 #[derive(Serialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
-enum Line<'a> {
-    Snapshot(&'a SnapshotEvent),
-    Change(&'a ChangeEvent),
+pub(super) enum Update {
+    Snapshot(SnapshotEvent),
+    Change(ChangeEvent),
+}
+
+/// A watch that tells the user about its connection.
+pub(super) struct Feed {
+    watch: Watch,
+    config_prefix: String,
+    /// An error is repeated only after the connection has worked again.
+    reported: BTreeSet<String>,
+    output: Output,
+}
+
+impl Feed {
+    pub(super) async fn open(
+        client: &Client,
+        options: WatchOptions,
+        output: Output,
+    ) -> Result<Self, CommandError> {
+        // The watch reports other errors, and retries.
+        if let Err(error @ Error::Untrusted { .. }) = client.prefer_responsive().await {
+            return Err(error.into());
+        }
+        let config_prefix = options.config_prefix.clone();
+        Ok(Self { watch: client.watch(options)?, config_prefix, reported: BTreeSet::new(), output })
+    }
+
+    pub(super) fn readable_prefixes(&self) -> Option<&ReadablePrefixes> {
+        self.watch.readable_prefixes()
+    }
+
+    /// Waits for a snapshot or a change. Fails only if the registry rejects the watch.
+    pub(super) async fn next(&mut self) -> Result<Update, CommandError> {
+        loop {
+            // A member of 0.12 sends all keys.
+            let prefix = &self.config_prefix;
+            match self.watch.next().await {
+                WatchEvent::Snapshot(mut snapshot) => {
+                    snapshot.config.retain(|entry| entry.key.as_str().starts_with(prefix));
+                    return Ok(Update::Snapshot(snapshot));
+                }
+                WatchEvent::Change(mut event) => {
+                    event.config.retain(|change| change.key().as_str().starts_with(prefix));
+                    if !event.changes.is_empty() || !event.config.is_empty() {
+                        return Ok(Update::Change(event));
+                    }
+                }
+                WatchEvent::Connected(connected) => {
+                    self.reported.clear();
+                    self.output.remark(&format!("watching {}", connected.endpoint));
+                    if let Some(prefixes) = self.readable_prefixes().filter(|it| !it.covers(prefix)) {
+                        self.output.remark(&format!(
+                            "the token covers only the keys {prefixes}; others are not watched"
+                        ));
+                    }
+                }
+                WatchEvent::Bookmark(_) => {}
+                WatchEvent::ClusterReplaced { before, now } => {
+                    self.output.remark(&format!("cluster {now} has replaced cluster {before}"));
+                }
+                WatchEvent::Disconnected(failure) => self.report(failure)?,
+            }
+        }
+    }
+
+    /// Each member would reject the request for the same reason, so the command ends. A server without the
+    /// path is not a member (a gateway's admin API, for example), and the watch tries the other endpoints.
+    fn report(&mut self, Disconnected { endpoint, reason, .. }: Disconnected) -> Result<(), CommandError> {
+        match reason {
+            DisconnectReason::Refused(error) if error.error != ErrorCode::PathNotFound => {
+                Err(Error::Refused { endpoint, error }.into())
+            }
+            reason => {
+                let report = format!("{endpoint}: {reason}; trying again");
+                if self.reported.insert(report.clone()) {
+                    self.output.remark(&report);
+                }
+                Ok(())
+            }
+        }
+    }
 }
 
 pub(super) async fn run(client: &Client, args: WatchArgs, output: Output) -> Result<(), CommandError> {
@@ -39,46 +119,17 @@ pub(super) async fn follow(
     revisions: Option<u64>,
     output: Output,
 ) -> Result<(), CommandError> {
-    // The watch reports other errors, and retries.
-    if let Err(error @ Error::Untrusted { .. }) = client.prefer_responsive().await {
-        return Err(error.into());
-    }
-    let (namespaces, is_config) = (options.namespaces.clone(), options.config);
-    let mut watch = client.watch(options)?;
-    // An error is repeated only after the connection has worked again.
-    let mut reported = BTreeSet::new();
+    let namespaces = options.namespaces.clone();
+    let is_config = options.config;
+    let mut feed = Feed::open(client, options, output).await?;
+
     let mut changes_left = revisions.unwrap_or(u64::MAX);
     while changes_left > 0 {
-        match watch.next().await {
-            WatchEvent::Connected(connected) => {
-                reported.clear();
-                output.remark(&format!("watching {}", connected.endpoint));
-                if let Some(prefixes) = watch.readable_prefixes().filter(|it| !it.covers_all()) {
-                    output.remark(&format!(
-                        "the token covers only the keys {prefixes}; others are not watched"
-                    ));
-                }
-            }
-            WatchEvent::Bookmark(_) => {}
-            WatchEvent::ClusterReplaced { before, now } => {
-                output.remark(&format!("cluster {now} has replaced cluster {before}"));
-            }
-            // Each member would refuse the request for the same reason, so the command ends. A server without the
-            // path is not a member (a gateway's admin API, for example), and the watch tries the other endpoints.
-            WatchEvent::Disconnected(Disconnected { endpoint, reason, .. }) => match reason {
-                DisconnectReason::Refused(error) if error.error != ErrorCode::PathNotFound => {
-                    return Err(Error::Refused { endpoint, error }.into());
-                }
-                reason => {
-                    let report = format!("{endpoint}: {reason}; trying again");
-                    if reported.insert(report.clone()) {
-                        output.remark(&report);
-                    }
-                }
-            },
-            WatchEvent::Snapshot(snapshot) => {
+        let update = feed.next().await?;
+        match &update {
+            Update::Snapshot(snapshot) => {
                 if output.is_json() {
-                    output.line(&Line::Snapshot(&snapshot), String::new)?;
+                    output.line(&update, String::new)?;
                 } else if is_config {
                     let entries = snapshot.config.len();
                     output.remark(&format!(
@@ -97,10 +148,8 @@ pub(super) async fn follow(
                     output.remark(&format!("there is no namespace {missing:?} yet; waiting for it"));
                 }
             }
-            // Only the configuration has changed, which this watch does not follow.
-            WatchEvent::Change(event) if event.changes.is_empty() && event.config.is_empty() => {}
-            WatchEvent::Change(event) => {
-                output.line(&Line::Change(&event), || lines(&event).join("\n"))?;
+            Update::Change(event) => {
+                output.line(&update, || lines(event).join("\n"))?;
                 changes_left -= 1;
             }
         }

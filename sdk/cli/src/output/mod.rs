@@ -8,6 +8,7 @@ mod table;
 
 use std::borrow::Borrow;
 use std::io::{IsTerminal, Write, stderr, stdout};
+use std::path::PathBuf;
 use std::sync::OnceLock;
 
 use clap::ValueEnum;
@@ -29,6 +30,31 @@ pub(crate) enum Format {
     Table,
     Wide,
     Json,
+}
+
+/// The value of `--output`. Only `config watch` accepts a file.
+#[derive(Debug, Clone)]
+pub(crate) enum Destination {
+    Format(Format),
+    File(PathBuf),
+}
+
+impl Destination {
+    /// A mistyped format must not create a file with passwords, so a file needs a dot or a slash.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        if text.contains(['.', '/']) {
+            return Ok(Self::File(text.into()));
+        }
+        let error = |_| format!("the formats are table, wide and json; for a file, write ./{text}");
+        Format::from_str(text, true).map(Self::Format).map_err(error)
+    }
+
+    pub(crate) fn format(&self) -> Format {
+        match self {
+            Self::Format(format) => *format,
+            Self::File(_) => Format::default(),
+        }
+    }
 }
 
 /// Writes the output of a command.
@@ -188,7 +214,7 @@ pub(crate) fn print_error(error: &CommandError) {
 }
 
 /// Writes a line to standard error. Ignores errors, because there is no other place to report them.
-fn note(line: &str) {
+pub(crate) fn note(line: &str) {
     let line = plain(line);
     let line = if IS_CTL.get() == Some(&true) { line.replace("kengerctl ", "kenger ctl ") } else { line };
     let _ = writeln!(stderr().lock(), "{line}");

@@ -14,6 +14,7 @@
 
 mod address;
 mod duration;
+pub mod env_file;
 mod file;
 mod integers;
 mod json;

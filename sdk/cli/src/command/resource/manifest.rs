@@ -7,18 +7,11 @@ use kenger_types::route::Route;
 use kenger_types::{Invalid, parse};
 use serde::Deserialize;
 use toml::{Table, Value};
-use toml_parser::Source;
-use toml_parser::lexer::TokenKind;
 
-use crate::idn;
+use crate::{document, idn};
 
 /// Fits the largest export, also as UTF-16. TOML repeats a route's name for each of its five tables.
 pub(super) const MAX_BYTES: u64 = 128 << 20;
-
-/// The parser needs up to 1 KB for each table or array, and 100 bytes for each other token. The largest export of ordinary routes and
-/// policies has half as many.
-const TOML_CONTAINERS_MAX: usize = 1_000_000;
-const TOML_TOKENS_MAX: usize = 8_000_000;
 
 /// Has no time or revision, so that the file changes only with the resources.
 const HEADER: &str = "# Kenger resources, for `kengerctl apply`.\n";
@@ -43,10 +36,7 @@ struct JsonEntry {
 }
 
 pub(super) fn parse(text: &str) -> Result<Manifest, Invalid> {
-    // No TOML table begins like a list of objects, or like an empty one.
-    let is_json =
-        text.trim_start().strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with(['{', ']']));
-    if !is_json {
+    if !document::is_json_list(text) {
         return parse_toml(text);
     }
 
@@ -60,10 +50,7 @@ pub(super) fn parse(text: &str) -> Result<Manifest, Invalid> {
 }
 
 fn parse_toml(text: &str) -> Result<Manifest, Invalid> {
-    check_toml_size(text)?;
-    let kinds = text.parse::<Table>().map_err(|error| {
-        parse::syntax_error(text, error.span().unwrap_or_default().start, error.message())
-    })?;
+    let kinds: Table = document::parse_toml(text)?;
 
     let mut manifest = Manifest::new();
     for (kind, resources) in kinds {
@@ -77,23 +64,6 @@ fn parse_toml(text: &str) -> Result<Manifest, Invalid> {
         }
     }
     Ok(manifest)
-}
-
-/// Bounds the memory of the parser, which the length of the text does not.
-fn check_toml_size(text: &str) -> Result<(), Invalid> {
-    let mut containers = 0;
-    for (tokens, token) in Source::new(text).lex().enumerate() {
-        // A dotted key creates a table, too.
-        let opens = matches!(
-            token.kind(),
-            TokenKind::LeftSquareBracket | TokenKind::LeftCurlyBracket | TokenKind::Dot
-        );
-        containers += usize::from(opens);
-        if containers > TOML_CONTAINERS_MAX || tokens > TOML_TOKENS_MAX {
-            return Err(Invalid("the file has too many tables or values; apply it in parts".to_owned()));
-        }
-    }
-    Ok(())
 }
 
 fn to_json(kind: &str, name: &str, fields: &Value) -> Result<serde_json::Value, Invalid> {
@@ -185,18 +155,6 @@ mod tests {
         assert_eq!(parse(&serde_json::to_string_pretty(&resources).unwrap()), parse(&text));
         assert_eq!(parse(&text), Ok(resources.map(|resource| (resource.key(), resource.spec)).into()));
         assert_eq!(parse(&render(&[]).unwrap()), Ok(Manifest::new()));
-    }
-
-    #[test]
-    fn many_small_tables_are_rejected_before_they_are_parsed() {
-        for item in ["{},", "[],", "{a.b=1},"] {
-            // The parser would complain about the missing bracket.
-            let text = format!("[policy.web]\nlist = [{}", item.repeat(TOML_CONTAINERS_MAX));
-            assert!(parse(&text).unwrap_err().0.contains("too many tables"), "{item}");
-        }
-
-        let in_string = format!("text = '{}'", "[{.".repeat(TOML_CONTAINERS_MAX));
-        assert_eq!(check_toml_size(&in_string), Ok(()));
     }
 
     #[test]

@@ -1,4 +1,11 @@
-//! The command `config`.
+//! The command `config`: single entries here, and the other subcommands in their modules.
+
+mod batch;
+mod exec;
+mod export;
+mod import;
+mod selection;
+mod values_file;
 
 use std::path::Path;
 
@@ -6,16 +13,17 @@ use kenger_sdk::{Client, ConfigQuery, WatchOptions};
 use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate};
 use kenger_types::config::{ConfigEntry, ValueType};
 use kenger_types::limits::{CONFIG_MAX_ENTRIES, CONFIG_VALUE_MAX_BYTES};
-use kenger_types::{ConfigKey, Revision, parse};
-use serde_json::{Value, json};
+use kenger_types::token::KeyPrefix;
+use kenger_types::{ConfigKey, Revision};
+use serde_json::json;
 
-use super::{consistency, import, remark_staleness, watch};
-use crate::args::{ConfigCommand, ConfigSetArgs};
+use super::{consistency, remark_staleness, watch};
+use crate::args::{ConfigCommand, ConfigSetArgs, ConfigWatchArgs};
 use crate::clock;
 use crate::error::CommandError;
 use crate::input;
 use crate::output::config_value::{excerpt, text};
-use crate::output::{Output, Table, since};
+use crate::output::{Destination, Output, Table, since};
 
 pub(super) async fn run(client: &Client, command: ConfigCommand, output: Output) -> Result<(), CommandError> {
     match command {
@@ -35,15 +43,35 @@ pub(super) async fn run(client: &Client, command: ConfigCommand, output: Output)
                 format!("{} deleted", key.as_ref().map_or("", |key| key.as_str()))
             })
         }
-        ConfigCommand::Watch { since, count, stale } => {
-            let options = WatchOptions {
-                config: true,
-                last_revision: since,
-                stale: stale.stale,
-                ..WatchOptions::default()
-            };
-            watch::follow(client, options, count, output).await
+        ConfigCommand::Batch(args) => batch::run(client, args, output).await,
+        ConfigCommand::Export { prefix, stale } => {
+            export::run(client, &prefix.unwrap_or(KeyPrefix::ALL), stale.stale, output).await
         }
+        ConfigCommand::Exec(args) => exec::run(client, args, output).await,
+        ConfigCommand::Watch(args) => follow(client, args, output).await,
+    }
+}
+
+async fn follow(client: &Client, args: ConfigWatchArgs, output: Output) -> Result<(), CommandError> {
+    let ConfigWatchArgs { prefix, output: destination, then, since, count, stale } = args;
+    let options = WatchOptions {
+        config: true,
+        config_prefix: prefix.map(|prefix| prefix.as_str().to_owned()).unwrap_or_default(),
+        last_revision: since,
+        stale: stale.stale,
+        ..WatchOptions::default()
+    };
+
+    let usage = |message: &str| Err(CommandError::Usage(message.to_owned()));
+    match destination {
+        Some(Destination::File(_)) if since.is_some() || count.is_some() => {
+            usage("--since and --count do not apply to a file; remove them")
+        }
+        Some(Destination::File(path)) => {
+            values_file::keep(client, options, &path, then.as_deref(), output).await
+        }
+        _ if then.is_some() => usage("--then runs after a file has changed; add --output FILE"),
+        _ => watch::follow(client, options, count, output).await,
     }
 }
 
@@ -72,16 +100,7 @@ async fn set(client: &Client, args: ConfigSetArgs, output: Output) -> Result<(),
     };
     let before = find(client, &key, false, output).await?;
     let value_type = value_type.or(before.as_ref().map(|entry| entry.value_type)).unwrap_or(ValueType::Str);
-    let value = match value_type {
-        ValueType::Json => {
-            let value = serde_json::from_str(parse::trim(&text))
-                .map_err(|error| CommandError::Usage(format!("the value is not JSON: {error}")))?;
-            parse::check_integers(&text).map_err(|error| CommandError::Usage(error.to_string()))?;
-            value
-        }
-        // The registry reads the text as the type.
-        _ => Value::String(text),
-    };
+    let value = batch::typed_value(value_type, text)?;
     let entry = match (before, condition.if_revision) {
         (Some(_), if_revision) => {
             let (key, value, value_type) = (Some(key), Some(value), Some(value_type));

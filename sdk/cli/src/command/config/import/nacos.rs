@@ -4,19 +4,20 @@ use std::collections::BTreeMap;
 use std::io::Read;
 
 use flate2::bufread::DeflateDecoder;
+use kenger_types::api::ConfigPut;
 use kenger_types::config::{ConfigValue, ValueType};
 use kenger_types::parse;
 use rawzip::{CompressionMethod, ZipArchive};
 use saphyr_parser::{Event, Parser};
 
-use super::{Entry, FILE_MAX_BYTES, Parsed};
+use super::{FILE_MAX_BYTES, Parsed};
 
 /// Lists the configurations with their types. Only the newer export format has it.
 const METADATA: &str = ".metadata.yml";
 /// The older format's list of application names, and what macOS and Windows add to an archive.
 const IGNORED: [&str; 5] = [".meta.yml", "__MACOSX", ".DS_Store", "Thumbs.db", "desktop.ini"];
 
-pub(super) fn parse(bytes: &[u8], namespace: &str) -> Parsed<Vec<Entry>> {
+pub(super) fn parse(bytes: &[u8], namespace: &str) -> Parsed<Vec<ConfigPut>> {
     if namespace.is_empty() || namespace.contains('/') {
         return Err(format!("--nacos-namespace {namespace:?} is empty or contains a slash").into());
     }
@@ -53,17 +54,18 @@ fn outer_folder(files: &[(String, Vec<u8>)]) -> Option<&str> {
 }
 
 /// Key and description are those of the members' Nacos adapter.
-fn entry(namespace: &str, name: &str, format: &str, content: &[u8]) -> Parsed<Entry> {
+fn entry(namespace: &str, name: &str, format: &str, content: &[u8]) -> Parsed<ConfigPut> {
     let is_invalid =
         |part: &str| ["", ".", ".."].contains(&part) || part.contains(char::REPLACEMENT_CHARACTER);
     if name.split('/').count() != 2 || name.split('/').any(is_invalid) {
         return Err("the name must be UTF-8, and have the form GROUP/DATA_ID".into());
     }
     let text = str::from_utf8(content).map_err(|error| format!("the content must be UTF-8: {error}"))?;
-    Ok(Entry {
+    Ok(ConfigPut {
         key: format!("nacos/{namespace}/{name}").parse()?,
         value: ConfigValue::new(ValueType::Str, &text.into())?,
-        description: format!("Nacos type: {format}").parse()?,
+        description: Some(format!("Nacos type: {format}").parse()?),
+        if_revision: None,
     })
 }
 

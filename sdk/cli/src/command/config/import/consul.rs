@@ -2,10 +2,11 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use kenger_types::{consul_kv, parse};
+use kenger_types::api::ConfigPut;
+use kenger_types::consul_kv;
 use serde::Deserialize;
 
-use super::{Entry, Parsed, Stored};
+use super::{Parsed, Stored};
 
 #[derive(Deserialize)]
 #[serde(expecting = "an object with key, flags and value")]
@@ -19,17 +20,16 @@ struct Pair {
     value: Option<String>,
 }
 
-pub(super) fn parse(bytes: &[u8], stored: &Stored) -> Parsed<Vec<Entry>> {
-    let pairs: Vec<Pair> = serde_json::from_str(&parse::decode(bytes)?).map_err(|error| {
-        format!("neither a zip file of Nacos nor the JSON of `consul kv export`: {error}")
-    })?;
+pub(super) fn parse(text: &str, stored: &Stored) -> Parsed<Vec<ConfigPut>> {
+    let pairs: Vec<Pair> = serde_json::from_str(text)
+        .map_err(|error| format!("without value_type, expected the JSON of `consul kv export`: {error}"))?;
     pairs
         .iter()
         .map(|pair| entry(pair, stored).map_err(|error| format!("{:?}: {error}", pair.key).into()))
         .collect()
 }
 
-fn entry(pair: &Pair, stored: &Stored) -> Parsed<Entry> {
+fn entry(pair: &Pair, stored: &Stored) -> Parsed<ConfigPut> {
     let key = consul_kv::key(&pair.key)?;
     if key.as_str() == consul_kv::PREFIX {
         return Err("the key is empty".into());
@@ -39,6 +39,6 @@ fn entry(pair: &Pair, stored: &Stored) -> Parsed<Entry> {
     let encoded = pair.value.as_deref().unwrap_or_default().replace(['\r', '\n'], "");
     let bytes = BASE64.decode(encoded).map_err(|error| format!("the value is not base64: {error}"))?;
     let description =
-        consul_kv::description(pair.flags.unwrap_or(0), stored.get(&key).map(|it| &it.description));
-    Ok(Entry { key, value: consul_kv::encode(&bytes)?, description })
+        consul_kv::description(pair.flags.unwrap_or(0), stored.get(&key).map(|it| &it.content.description));
+    Ok(ConfigPut { description: Some(description), ..ConfigPut::new(key, consul_kv::encode(&bytes)?) })
 }

@@ -1,0 +1,156 @@
+//! The command `config export`, and its file: TOML with one table for each key.
+
+use std::collections::BTreeMap;
+
+use kenger_sdk::Client;
+use kenger_types::api::ConfigPut;
+use kenger_types::config::{ConfigEntry, ConfigValue, ValueType};
+use kenger_types::token::KeyPrefix;
+use kenger_types::{ConfigKey, Description, Invalid};
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use toml::Value as Toml;
+
+use super::batch::typed_value;
+use super::selection;
+use crate::document;
+use crate::error::CommandError;
+use crate::output::{Output, count};
+
+/// Has no time or revision, so that the file changes only with the entries.
+const HEADER: &str =
+    "# Kenger configuration, for `kengerctl config import`. This file may contain passwords.\n";
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table with type and value")]
+struct Table {
+    #[serde(rename = "type")]
+    value_type: ValueType,
+    /// A string for the type `json`, because TOML has neither null nor unsigned integers of 64 bits.
+    value: Toml,
+    #[serde(default, skip_serializing_if = "is_blank")]
+    description: Description,
+}
+
+fn is_blank(description: &Description) -> bool {
+    description.as_str().is_empty()
+}
+
+pub(super) async fn run(
+    client: &Client,
+    prefix: &KeyPrefix,
+    stale: bool,
+    output: Output,
+) -> Result<(), CommandError> {
+    let entries = selection::read(client, prefix, stale, output).await?;
+    if entries.is_empty() {
+        return Err(CommandError::NotFound(format!("there are no configuration keys {prefix}")));
+    }
+
+    let text = render(&entries).map_err(|error| CommandError::Other(error.to_string()))?;
+    output.value(&entries, text)?;
+    output.remark(&format!(
+        "exported {}; the file may contain passwords, so keep it private",
+        count(entries.len() as u64, "key")
+    ));
+    Ok(())
+}
+
+fn render(entries: &[ConfigEntry]) -> Result<String, toml::ser::Error> {
+    let mut tables = BTreeMap::new();
+    for entry in entries {
+        let value = match entry.value_type {
+            ValueType::Json => Toml::String(entry.value.to_string()),
+            _ => Toml::try_from(&entry.value)?,
+        };
+        tables.insert(
+            &entry.key,
+            Table { value_type: entry.value_type, value, description: entry.description.clone() },
+        );
+    }
+    Ok(format!("{HEADER}\n{}", toml::to_string(&tables)?))
+}
+
+pub(super) fn parse(text: &str) -> Result<Vec<ConfigPut>, Invalid> {
+    // An editor or git may have converted the line ends within a value. The export escapes a real carriage return.
+    let tables: BTreeMap<ConfigKey, Table> = document::parse_toml(&text.replace("\r\n", "\n")).map_err(|error| {
+        Invalid(format!("{error}. An entry is a table such as [\"shop.limit\"], with quotes; a .env file needs --prefix"))
+    })?;
+
+    let put = |(key, Table { value_type, value, description })| {
+        let value = convert(value_type, value).map_err(|error| Invalid(format!("{key:?}: {error}")))?;
+        Ok(ConfigPut { description: Some(description), ..ConfigPut::new(key, value) })
+    };
+    tables.into_iter().map(put).collect()
+}
+
+fn convert(value_type: ValueType, value: Toml) -> Result<ConfigValue, Invalid> {
+    let json = match value {
+        Toml::String(text) => typed_value(value_type, text)?,
+        // As text, the number 1.10 would lose a digit.
+        _ if matches!(value_type, ValueType::Str | ValueType::Json) => {
+            return Err(Invalid(format!("a value of the type {value_type} must be in quotes")));
+        }
+        Toml::Integer(number) => Json::from(number),
+        Toml::Float(number) if number.is_finite() => Json::from(number),
+        Toml::Boolean(value) => Json::from(value),
+        other => Json::from(other.to_string()),
+    };
+    ConfigValue::new(value_type, &json)
+}
+
+#[cfg(test)]
+mod tests {
+    use kenger_types::{ConfigId, Revision, Timestamp};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_value_returns_exactly_also_with_other_line_ends() {
+        let texts = ["", "\n a\r\nb \n\r", "'''\"\"\"\\", "\0\u{7f}\u{85}\u{feff}灰度", "# 5"];
+        let values = texts.map(|text| (ValueType::Str, json!(text))).into_iter().chain([
+            (ValueType::Int, json!(i64::MIN)),
+            (ValueType::Float, json!(1.0)),
+            (ValueType::Float, json!(-0.0)),
+            (ValueType::Float, json!(f64::MAX)),
+            (ValueType::Float, json!(5e-324)),
+            (ValueType::Bool, json!(false)),
+            (ValueType::Json, json!("5")),
+            (ValueType::Json, json!({"a": [null, u64::MAX, 1e300, "\n'"]})),
+        ]);
+        for (value_type, value) in values {
+            let key: ConfigKey = "a.\"b\"/c".parse().unwrap();
+            let mut expected = ConfigPut::new(key.clone(), ConfigValue::new(value_type, &value).unwrap());
+            let mut entry = ConfigEntry::new(
+                ConfigId(1),
+                key,
+                value,
+                value_type,
+                Timestamp::from_unix_ms(0),
+                Revision(1),
+            );
+            entry.description = "it's \"so\"".parse().unwrap();
+            expected.description = Some(entry.description.clone());
+
+            let text = render(&[entry]).unwrap();
+            for text in [text.replace('\n', "\r\n"), text] {
+                assert_eq!(parse(&text).unwrap(), [expected.clone()], "{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_edit_that_could_change_its_meaning_is_rejected() {
+        for (text, error) in [
+            ("[a]\ntype = 'str'\nvalue = 1.10", "must be in quotes"),
+            ("[a]\ntype = 'int'\nvalue = 1.5", "an integer"),
+            ("[a]\ntype = 'float'\nvalue = inf", "a number"),
+            ("[a]\ntype = 'json'\nvalue = '[89860012345678901234]'", "89860012345678901234"),
+            ("[a.b]\ntype = 'int'\nvalue = 1", "with quotes"),
+            ("URL=postgres://db", "needs --prefix"),
+        ] {
+            assert!(parse(text).unwrap_err().0.contains(error), "{text}");
+        }
+    }
+}

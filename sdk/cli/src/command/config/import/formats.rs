@@ -1,0 +1,109 @@
+//! Tells the formats of `config import` apart, and reads `.env` files and the output of `config list -o json`.
+
+use std::collections::BTreeMap;
+
+use kenger_types::api::ConfigPut;
+use kenger_types::config::{ConfigValue, ValueType};
+use kenger_types::parse::env_file::{self, Assignment};
+use kenger_types::token::KeyPrefix;
+use kenger_types::{ConfigKey, Description, parse};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{Parsed, Stored, consul, nacos};
+use crate::args::ConfigImportArgs;
+use crate::command::config::export;
+use crate::document;
+use crate::output::Output;
+
+pub(super) fn parse(
+    bytes: &[u8],
+    args: &ConfigImportArgs,
+    stored: &Stored,
+    output: Output,
+) -> Parsed<Vec<ConfigPut>> {
+    if args.prefix.is_none() && bytes.starts_with(b"PK") {
+        return nacos::parse(bytes, args.nacos_namespace.as_deref().unwrap_or("public"));
+    }
+    if args.nacos_namespace.is_some() {
+        return Err("not a zip file, so --nacos-namespace does not apply".into());
+    }
+
+    let text = parse::decode(bytes)?;
+    match &args.prefix {
+        // The command before the pipe may have failed.
+        _ if text.trim().is_empty() => Err("the file is empty".into()),
+        Some(prefix) => dotenv(&text, prefix, output),
+        None if document::is_json_list(&text) => json_list(&text, stored),
+        None if text.trim_start().starts_with('{') => {
+            Err("expected a JSON list, as `kengerctl config list -o json` and `consul kv export` write"
+                .into())
+        }
+        None => Ok(export::parse(&text)?),
+    }
+}
+
+/// As with `--env-file`, the last line with a name counts.
+fn dotenv(text: &str, prefix: &KeyPrefix, output: Output) -> Parsed<Vec<ConfigPut>> {
+    let lines: BTreeMap<_, _> =
+        env_file::dotenv(text)?.into_iter().map(|line| (line.name.clone(), line)).collect();
+
+    let mut puts = Vec::new();
+    for Assignment { name, value, is_literal } in lines.values() {
+        let refers_to = |rest: &str| {
+            let other = rest.split(|char: char| !char.is_ascii_alphanumeric() && char != '_').next();
+            rest.starts_with('{') || other.is_some_and(|other| lines.contains_key(other))
+        };
+        if !is_literal && value.split('$').skip(1).any(refers_to) {
+            output.remark(&format!("warning: $… in the value of {name} is not substituted"));
+        }
+
+        let key = format!("{}{name}", prefix.as_str()).parse().map_err(|error| format!("{name}: {error}"))?;
+        let value = ConfigValue::new(ValueType::Str, &value.as_str().into())
+            .map_err(|error| format!("{name}: {error}"))?;
+        puts.push(ConfigPut::new(key, value));
+    }
+    Ok(puts)
+}
+
+/// Consul's items have no type.
+#[derive(Deserialize)]
+#[serde(expecting = "an object with key and value")]
+struct Typed {
+    value_type: Option<ValueType>,
+}
+
+/// An item of `config list -o json`, whose other fields describe the stored entry.
+#[derive(Deserialize)]
+struct Listed {
+    key: ConfigKey,
+    value: Value,
+    value_type: ValueType,
+    description: Option<Description>,
+}
+
+/// Converts each item as it is read, because the trees of all values would take too much memory.
+#[derive(Deserialize)]
+#[serde(try_from = "Listed")]
+struct ListedPut(ConfigPut);
+
+impl TryFrom<Listed> for ListedPut {
+    type Error = String;
+
+    fn try_from(Listed { key, value, value_type, description }: Listed) -> Result<Self, String> {
+        let value = ConfigValue::new(value_type, &value).map_err(|error| format!("{key:?}: {error}"))?;
+        Ok(Self(ConfigPut { description, ..ConfigPut::new(key, value) }))
+    }
+}
+
+fn json_list(text: &str, stored: &Stored) -> Parsed<Vec<ConfigPut>> {
+    let items: Vec<Typed> = serde_json::from_str(text)?;
+    if items.iter().all(|item| item.value_type.is_none()) {
+        return consul::parse(text, stored);
+    }
+
+    parse::check_json_item_sizes(text, 1)?;
+    parse::check_integers(text)?;
+    let puts: Vec<ListedPut> = serde_json::from_str(text)?;
+    Ok(puts.into_iter().map(|put| put.0).collect())
+}

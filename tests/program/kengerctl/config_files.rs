@@ -1,0 +1,131 @@
+//! `kengerctl config batch`, `export` and `import` with a real member.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::support::{Cluster, encodings};
+
+fn file(cluster: &Cluster, content: impl AsRef<[u8]>) -> String {
+    let path = cluster.directory().join("input");
+    fs::write(&path, content).unwrap();
+    path.to_str().unwrap().to_owned()
+}
+
+/// Returns the key, type, value and description of each entry.
+async fn entries(cluster: &Cluster) -> Vec<Value> {
+    let content = |it: &Value| json!([it["key"], it["value_type"], it["value"], it["description"]]);
+    cluster.json("config list").await.as_array().unwrap().iter().map(content).collect()
+}
+
+#[tokio::test]
+async fn a_batch_keeps_types_and_is_undone_as_a_whole() {
+    let cluster = Cluster::start(1).await;
+    let limit = cluster.json("config set limit 5 --type int --description max").await["mod_revision"].clone();
+    cluster.json("config set old 1").await;
+    let before = entries(&cluster).await;
+
+    for (line, expected) in [
+        ("user=a limit=6 --if-revision limit=1", 73),
+        ("user=a limit=x", 64),
+        ("user=a --if-revision limit=0", 64),
+    ] {
+        assert_eq!(cluster.ctl(&format!("config batch {line}")).await.0, expected, "{line}");
+        assert_eq!(entries(&cluster).await, before);
+    }
+
+    let done = cluster
+        .json(&format!("config batch user=a=b limit=6 --delete old --if-revision limit={limit}"))
+        .await;
+    assert_eq!(
+        entries(&cluster).await,
+        [json!(["limit", "int", 6, "max"]), json!(["user", "str", "a=b", ""])]
+    );
+    cluster.json(&format!("undo {}", done["revision"])).await;
+    assert_eq!(entries(&cluster).await, before);
+}
+
+#[tokio::test]
+async fn an_export_and_a_list_restore_each_entry_but_the_tokens() {
+    let source = Cluster::start(1).await;
+    let put = |key, value_type, value| json!({"key": key, "value_type": value_type, "value": value, "description": key});
+    let batch = json!({"put": [
+        put("shop.text", "str", json!("a\r\n 灰度\n")),
+        put("shop.ratio", "float", json!(1.0)),
+        put("shop.quoted", "json", json!("5")),
+        put("shop.none", "json", Value::Null),
+        put("consul/binary", "json", json!({"consul_base64": "/wA="})),
+    ]});
+    source.json(&format!("config batch --file {}", file(&source, batch.to_string()))).await;
+    let expected = entries(&source).await;
+    source.json(r#"config set api_tokens ["plain-admin"] --type json"#).await;
+
+    let (code, export, remarks) = source.ctl("config export").await;
+    assert!(
+        code == 0 && remarks.contains("passwords") && !export.contains("api_tokens"),
+        "{export}{remarks}"
+    );
+
+    let target = Cluster::start(1).await;
+    for text in [export, source.ctl("config list -o json").await.1] {
+        // It differs only in its type.
+        target.json("config set shop.quoted 5 --type str --description shop.quoted").await;
+        let import = format!("config import {}", file(&target, text));
+        assert_eq!(target.ctl(&import).await.0, 73);
+        assert_eq!(
+            target.json(&format!("{import} --overwrite")).await["revisions"].as_array().unwrap().len(),
+            1
+        );
+        assert_eq!(entries(&target).await, expected);
+    }
+
+    let created = source.json("token create part --role read --read-config shop.text").await;
+    for (prefix, expected) in [("", 77), ("shop.", 77), ("shop.text", 0), ("shop.text.none", 66)] {
+        let (code, out, _) = source
+            .ctl(&format!("config export {prefix} --token {}", created["token"].as_str().unwrap()))
+            .await;
+        assert_eq!((code, out.is_empty()), (expected, expected != 0), "{prefix}");
+    }
+}
+
+#[tokio::test]
+async fn a_dotenv_file_is_imported_under_a_prefix() {
+    let cluster = Cluster::start(1).await;
+    cluster.json("config set shop.LIMIT 5 --type int --description max").await;
+    for bytes in encodings("LIMIT=1\nexport LIMIT=007 # again\ndb_url=\"a\\n${LIMIT}\"") {
+        let import = format!("config import {} --overwrite", file(&cluster, bytes));
+        let (code, _, err) = cluster.ctl(&import).await;
+        assert!(code == 64 && err.contains("needs --prefix"), "{err}");
+        assert_eq!(cluster.ctl(&format!("{import} --prefix shop")).await.0, 64);
+
+        let (code, _, err) = cluster.ctl(&format!("{import} --prefix shop.")).await;
+        assert!(code == 0 && err.contains("db_url is not substituted"), "{err}");
+        let expected =
+            [json!(["shop.LIMIT", "str", "007", "max"]), json!(["shop.db_url", "str", "a\n${LIMIT}", ""])];
+        assert_eq!(entries(&cluster).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn an_import_is_one_batch_if_it_fits_and_otherwise_says_so() {
+    let cluster = Cluster::start(1).await;
+    let import = async |keys: usize, value: &str| {
+        let text: String = (0..keys).map(|number| format!("K{number}={value}\n")).collect();
+        let (code, _, remarks) =
+            cluster.ctl(&format!("config import {} --prefix a. --overwrite", file(&cluster, text))).await;
+        assert_eq!(code, 0, "{remarks}");
+        remarks
+    };
+
+    assert_eq!(import(9_900, "1").await, "");
+    let history = cluster.json("history --limit 1").await;
+    assert_eq!(history[0]["changes"].as_array().unwrap().len(), 9_900);
+
+    // The second time, the values that it replaces count too.
+    assert_eq!(import(10, &"a".repeat(250_000)).await, "");
+    let remarks = import(10, &"b".repeat(250_000)).await;
+    assert!(
+        remarks.starts_with("the changes need 2 batches") && remarks.contains("batch 2 of 2"),
+        "{remarks}"
+    );
+}
