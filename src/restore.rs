@@ -119,7 +119,7 @@ fn restore_machine(command: &RestoreCommand) -> Result<ExitCode, Problem> {
     secret.map_or(Ok(()), |secret| check_secret(secret, backup.state()))?;
 
     if options.dry_run {
-        print_open(backup.state(), AS_OF_BACKUP)?;
+        print_open(backup.state(), AS_OF_DRY_RUN)?;
         describe_applications(backup.state(), None);
         return Ok(exit::OK.into());
     }

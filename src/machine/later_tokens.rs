@@ -18,12 +18,16 @@ pub(crate) const NOTHING_TO_KEEP: &str = "--keep-tokens needs a data directory w
 pub(crate) fn describe(tokens: &[String], is_kept: bool) -> Vec<String> {
     let fate = if is_kept { "kept" } else { "lost" };
     let mut lines: Vec<_> = tokens.iter().map(|token| format!("{fate:10}  {token}")).collect();
-    if !is_kept && !lines.is_empty() {
-        lines.push(format!(
-            "{:10}  whoever uses a lost token is rejected afterwards; --keep-tokens keeps them all",
-            ""
-        ));
-    }
+    let advice = match (is_kept, tokens.is_empty()) {
+        (false, false) => {
+            Some("their clients will be rejected. --keep-tokens keeps them, but only in the first restore")
+        }
+        (true, true) => Some(
+            "there is none to keep. If an earlier restore has lost some, first roll that back, as docs/recovery.md describes",
+        ),
+        _ => None,
+    };
+    lines.extend(advice.map(|advice| format!("{:10}  {advice}", "tokens")));
     lines
 }
 

@@ -345,6 +345,10 @@ def test_a_batch_keeps_the_types_of_its_values_and_has_conditions(config, key):
     assert [stored(config, name) for name in values] == [(kind, repr(value)) for kind, value in FIRST_VALUES.items()]
     assert stored(config, key) == ("float", "2.0")
 
+    config.batch({f"{key}.float": 3})
+    assert stored(config, f"{key}.float") == ("float", "3.0")
+    with pytest.raises(ValidationError, match="has the type bool"):
+        config.batch({f"{key}.bool": "false"})
     with pytest.raises(KengerKitError) as raised:
         config.batch({f"{key}.int": 5}, delete=[key], if_revision={key: done["revision"] - 1})
     assert (raised.value.error, config.get(f"{key}.int")) == ("revision_mismatch", 1)

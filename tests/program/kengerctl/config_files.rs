@@ -92,7 +92,7 @@ async fn an_export_and_a_list_restore_each_entry_but_the_tokens() {
 async fn a_dotenv_file_is_imported_under_a_prefix() {
     let cluster = Cluster::start(1).await;
     cluster.json("config set shop.LIMIT 5 --type int --description max").await;
-    for bytes in encodings("LIMIT=1\nexport LIMIT=007 # again\ndb_url=\"a\\n${LIMIT}\"") {
+    for bytes in encodings("CODE=007\nLIMIT=1\nexport LIMIT=7 # again\ndb_url=\"a\\n${LIMIT}\"") {
         let import = format!("config import {} --overwrite", file(&cluster, bytes));
         let (code, _, err) = cluster.ctl(&import).await;
         assert!(code == 64 && err.contains("needs --prefix"), "{err}");
@@ -100,8 +100,11 @@ async fn a_dotenv_file_is_imported_under_a_prefix() {
 
         let (code, _, err) = cluster.ctl(&format!("{import} --prefix shop.")).await;
         assert!(code == 0 && err.contains("db_url is not substituted"), "{err}");
-        let expected =
-            [json!(["shop.LIMIT", "str", "007", "max"]), json!(["shop.db_url", "str", "a\n${LIMIT}", ""])];
+        let expected = [
+            json!(["shop.CODE", "str", "007", ""]),
+            json!(["shop.LIMIT", "int", 7, "max"]),
+            json!(["shop.db_url", "str", "a\n${LIMIT}", ""]),
+        ];
         assert_eq!(entries(&cluster).await, expected);
     }
 }

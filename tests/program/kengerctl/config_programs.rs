@@ -129,10 +129,11 @@ async fn the_file_follows_the_values_and_outlasts_an_outage() {
     let _watcher = start(&cluster);
     cluster.start_member(1);
     cluster.wait_until_ready(1).await;
-    until_file_has(&path, &json!({"shop.a": "2"})).await;
-    cluster.json("config set shop.a 3").await;
-    until_file_has(&path, &json!({"shop.a": "3"})).await;
     has_run(3).await;
+    until_file_has(&path, &json!({"shop.a": "2"})).await;
+    cluster.json("config delete shop.a").await;
+    until_file_has(&path, &json!({})).await;
+    has_run(4).await;
 }
 
 #[tokio::test]
@@ -141,11 +142,13 @@ async fn a_mistake_leaves_the_file_as_it_is() {
     cluster.json("config batch shop.a.a=1 shop.b=1").await;
     let path = cluster.directory().join("shop.json");
     fs::write(&path, "{}").unwrap();
+    fs::write(cluster.directory().join(".env"), "A=1").unwrap();
     symlink(&path, cluster.directory().join("link.json")).unwrap();
     let created = cluster.json("token create part --role read --read-config shop.a.").await;
 
     for (line, code) in [
         (format!("shop. --output shop.json --token {}", created["token"].as_str().unwrap()), 77),
+        ("shop. --output .env".to_owned(), 1),
         ("shop. --output link.json".to_owned(), 1),
         ("shop. --output missing/shop.json".to_owned(), 1),
         ("shop. --output yaml".to_owned(), 64),

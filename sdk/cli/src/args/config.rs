@@ -43,7 +43,7 @@ pub(crate) enum ConfigCommand {
     /// Set and delete several entries atomically
     Batch(ConfigBatchArgs),
     /// Print entries as a TOML file, which `config import` reads
-    #[command(after_help = "Example: kengerctl config export shop. > shop.toml")]
+    #[command(after_help = "Example: kengerctl config export shop.")]
     Export {
         /// Only keys that start with this text
         prefix: Option<KeyPrefix>,
@@ -132,7 +132,7 @@ fn variable_prefix(text: &str) -> Result<KeyPrefix, Invalid> {
 #[command(after_help = "\
 Examples:
   kengerctl config exec shop. -- node server.js
-  kenger run --ns shop --port 3000 -- kengerctl config exec shop. -- node server.js")]
+  kenger run --ns shop --port auto -- kengerctl config exec shop. -- node server.js")]
 pub(crate) struct ConfigExecArgs {
     /// Start of the keys. With shop., the entry shop.db.url becomes the variable DB_URL
     #[arg(value_parser = variable_prefix)]
@@ -156,7 +156,7 @@ pub(crate) struct ConfigWatchArgs {
     /// Keep the values in this JSON file; or the output format: table, wide or json
     #[arg(short, long, value_name = "FILE|FORMAT", value_parser = Destination::parse)]
     pub(crate) output: Option<Destination>,
-    /// Run this shell command after each change of the file
+    /// Run this shell command once the file is current, and after each change
     #[arg(long, value_name = "COMMAND")]
     pub(crate) then: Option<String>,
     /// Start with the changes after this revision instead of the current state

@@ -60,9 +60,10 @@ async fn copy(client: &Client, name: TokenName, model: &str) -> Result<TokenCrea
     let tokens = client.tokens(Consistency::Linearizable).await?.data;
     let mut named = tokens.iter().filter(|token| token.name == model);
     let Some(token) = named.next() else {
-        return Err(CommandError::NotFound(format!(
-            "there is no token {model:?}; `kengerctl token list` shows all"
-        )));
+        // The user may have given the token itself.
+        let message =
+            "--like needs the name of a token, and none has this one; `kengerctl token list` shows all";
+        return Err(CommandError::NotFound(message.to_owned()));
     };
     if named.any(|other| other.rights != token.rights) {
         return Err(CommandError::Conflict(format!(

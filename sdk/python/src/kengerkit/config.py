@@ -148,8 +148,9 @@ class ConfigClient:
     ) -> dict[str, Any]:
         """Sets and deletes several keys: all in one revision, or none. Returns `revision` and the `changed` keys.
 
-        A value is stored with the type that `value_types` names for its key, or else with its own: `str`, `int`,
-        `float`, `bool` or `json`. `if_revision` has the `mod_revision` that a key must have; 0 if it must not exist.
+        Unless `value_types` names a key's type, its entry is read first, and keeps its type if the value fits it.
+        Otherwise it gets the value's own type; a change from or to `bool` raises ValidationError.
+        `if_revision` has the `mod_revision` that a key must have; 0 if it must not exist.
         """
         if isinstance(delete, str):
             raise TypeError(f"delete takes a list of keys, such as [{delete!r}]")
@@ -157,7 +158,7 @@ class ConfigClient:
         types = value_types or {}
         conditions = if_revision or {}
 
-        puts = [_put_body(key, value, types.get(key)) for key, value in values.items()]
+        puts = [self._batch_put(key, value, types.get(key)) for key, value in values.items()]
         deletes = [{"key": key} for key in delete]
         for write in puts + deletes:
             write.update(_given(if_revision=conditions.get(write["key"])))
@@ -194,6 +195,13 @@ class ConfigClient:
         body.update(_given(description=description, if_revision=condition))
         return self._change("update", {"id": detail["id"], **body})
 
+    def _batch_put(self, key: str, value: Any, value_type: Optional[str]) -> dict[str, Any]:
+        if value_type is None:
+            entry = self.get_detail(key) or {}
+            _check_bool(entry, value)
+            value_type = entry["value_type"] if _fits(value, entry.get("value_type")) else _own_type(value)
+        return {"key": key, "value": _exact(value, value_type), "value_type": value_type}
+
     def _by_id(self, config_id: int) -> dict[str, Any]:
         """Returns an empty entry if there is none."""
         for page in range(1, LOOKUP_PAGES_MAX + 1):
@@ -222,11 +230,9 @@ def _given(**fields: Any) -> dict[str, Any]:
     return {name: value for name, value in fields.items() if value is not None}
 
 
-def _put_body(key: str, value: Any, value_type: Optional[str]) -> dict[str, Any]:
+def _own_type(value: Any) -> str:
     # In Python, a bool is also an int.
-    own_types = (kind.__name__ for kind in (str, bool, int, float) if isinstance(value, kind))
-    value_type = value_type or next(own_types, "json")
-    return {"key": key, "value": _exact(value, value_type), "value_type": value_type}
+    return next((kind.__name__ for kind in (str, bool, int, float) if isinstance(value, kind)), "json")
 
 
 def _exact(value: Any, value_type: Optional[str]) -> Any:

@@ -1,5 +1,6 @@
 //! The command `config batch`.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use kenger_sdk::Client;
@@ -21,6 +22,11 @@ pub(super) async fn run(client: &Client, args: ConfigBatchArgs, output: Output) 
     };
 
     let result = client.write_config(&batch).await?;
+    // It may have been meant as a pattern or a list.
+    let changed = BTreeSet::from_iter(&result.changed);
+    for missing in batch.delete.iter().filter(|removal| !changed.contains(&removal.key)) {
+        output.remark(&format!("there was no key {:?} to delete", missing.key));
+    }
     output.done(&result, || match result.changed.len() {
         0 => "nothing has changed".to_owned(),
         changed => format!("{} changed (revision {})", count(changed as u64, "key"), result.revision),

@@ -22,7 +22,7 @@ const HEADER: &str =
     "# Kenger configuration, for `kengerctl config import`. This file may contain passwords.\n";
 
 #[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields, expecting = "a table with type and value")]
+#[serde(deny_unknown_fields)]
 struct Table {
     #[serde(rename = "type")]
     value_type: ValueType,
@@ -73,15 +73,30 @@ fn render(entries: &[ConfigEntry]) -> Result<String, toml::ser::Error> {
 
 pub(super) fn parse(text: &str) -> Result<Vec<ConfigPut>, Invalid> {
     // An editor or git may have converted the line ends within a value. The export escapes a real carriage return.
-    let tables: BTreeMap<ConfigKey, Table> = document::parse_toml(&text.replace("\r\n", "\n")).map_err(|error| {
-        Invalid(format!("{error}. An entry is a table such as [\"shop.limit\"], with quotes; a .env file needs --prefix"))
-    })?;
+    let tables: BTreeMap<ConfigKey, Toml> =
+        document::parse_toml(&text.replace("\r\n", "\n")).map_err(|error| with_syntax(&error.0))?;
 
-    let put = |(key, Table { value_type, value, description })| {
-        let value = convert(value_type, value).map_err(|error| Invalid(format!("{key:?}: {error}")))?;
-        Ok(ConfigPut { description: Some(description), ..ConfigPut::new(key, value) })
-    };
+    let put = |(key, table)| entry(&key, table).map_err(|error| Invalid(format!("{key:?}: {error}")));
     tables.into_iter().map(put).collect()
+}
+
+fn with_syntax(error: &str) -> Invalid {
+    Invalid(format!(
+        "{error}. An entry is a table such as [\"shop.limit\"], with quotes; a .env file needs --prefix"
+    ))
+}
+
+fn entry(key: &ConfigKey, table: Toml) -> Result<ConfigPut, Invalid> {
+    // serde would quote what may be a password in a `.env` file.
+    if !table.is_table() {
+        return Err(with_syntax("expected a table with type and value"));
+    }
+    let Table { value_type, value, description } =
+        table.try_into().map_err(|error: toml::de::Error| with_syntax(error.message()))?;
+    Ok(ConfigPut {
+        description: Some(description),
+        ..ConfigPut::new(key.clone(), convert(value_type, value)?)
+    })
 }
 
 fn convert(value_type: ValueType, value: Toml) -> Result<ConfigValue, Invalid> {
@@ -148,9 +163,11 @@ mod tests {
             ("[a]\ntype = 'float'\nvalue = inf", "a number"),
             ("[a]\ntype = 'json'\nvalue = '[89860012345678901234]'", "89860012345678901234"),
             ("[a.b]\ntype = 'int'\nvalue = 1", "with quotes"),
-            ("URL=postgres://db", "needs --prefix"),
+            ("URL=postgres://hidden", "needs --prefix"),
+            ("PASSWORD='hidden'", "needs --prefix"),
         ] {
-            assert!(parse(text).unwrap_err().0.contains(error), "{text}");
+            let message = parse(text).unwrap_err().0;
+            assert!(message.contains(error) && !message.contains("hidden"), "{message}");
         }
     }
 }

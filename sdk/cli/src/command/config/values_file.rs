@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fs;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, BufReader, ErrorKind, Write};
 use std::path::Path;
 use std::process::Stdio;
 
@@ -11,6 +11,7 @@ use kenger_atomic_file::AtomicFile;
 use kenger_sdk::{Client, WatchOptions};
 use kenger_types::config::{API_TOKENS, ConfigChange};
 use kenger_types::{ConfigKey, Revision};
+use serde::de::IgnoredAny;
 use serde_json::Value;
 use tokio::process::Command;
 use tokio::sync::Notify;
@@ -31,7 +32,7 @@ pub(super) async fn keep(
     output: Output,
 ) -> Result<(), CommandError> {
     // Otherwise, a mistake would show only at the next change.
-    prepare(path).map_err(|error| cannot_write(path, &error))?;
+    prepare(path).and_then(|_| check_replaceable(path)).map_err(|error| cannot_write(path, &error))?;
 
     let changed = Notify::new();
     tokio::select! {
@@ -50,20 +51,27 @@ async fn follow(
     let prefix = options.config_prefix.clone();
     let mut feed = Feed::open(client, options, output).await?;
     let mut values = Values::new();
-    let mut has_had_keys = false;
+    // An earlier process may have ended between a write and its command.
+    let mut is_command_due = true;
     loop {
-        let revision = apply(feed.next().await?, &mut values);
+        let update = feed.next().await?;
+        let is_snapshot = matches!(update, Update::Snapshot(_));
+        let revision = apply(update, &mut values);
         check_covered(&prefix, feed.readable_prefixes())?;
         values.remove(API_TOKENS);
 
-        // A mistyped prefix, or a new and empty registry, must not erase what a program needs to start.
-        has_had_keys |= !values.is_empty();
-        if !has_had_keys {
+        // A mistyped prefix, an empty registry or an old backup must not erase what a program needs to start.
+        if is_snapshot && values.is_empty() {
             note(&format!(
                 "there are no configuration keys {prefix}*; the file stays as it is until there is one"
             ));
-        } else if write(path, &values).map_err(|error| cannot_write(path, &error))? {
+            continue;
+        }
+        if write(path, &values).map_err(|error| cannot_write(path, &error))? {
             output.remark(&format!("wrote {} (revision {revision})", path.display()));
+            is_command_due = true;
+        }
+        if std::mem::take(&mut is_command_due) {
             changed.notify_one();
         }
     }
@@ -122,6 +130,17 @@ fn prepare(path: &Path) -> io::Result<AtomicFile> {
     }
     file.as_file().set_permissions(existing.permissions())?;
     Ok(file)
+}
+
+/// Protects a file such as `.env`, whose format a user may expect this command to keep.
+fn check_replaceable(path: &Path) -> io::Result<()> {
+    let Ok(file) = fs::File::open(path) else { return Ok(()) };
+    match serde_json::from_reader::<_, IgnoredAny>(BufReader::new(file)) {
+        Err(error) if error.is_syntax() => {
+            Err(io::Error::other("it has other content than JSON; delete it, or name another file"))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn cannot_write(path: &Path, error: &io::Error) -> CommandError {

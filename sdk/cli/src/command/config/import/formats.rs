@@ -6,12 +6,13 @@ use kenger_types::api::ConfigPut;
 use kenger_types::config::{ConfigValue, ValueType};
 use kenger_types::parse::env_file::{self, Assignment};
 use kenger_types::token::KeyPrefix;
-use kenger_types::{ConfigKey, Description, parse};
+use kenger_types::{ConfigKey, Description, Invalid, parse};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::{Parsed, Stored, consul, nacos};
 use crate::args::ConfigImportArgs;
+use crate::command::config::batch::typed_value;
 use crate::command::config::export;
 use crate::document;
 use crate::output::Output;
@@ -33,7 +34,7 @@ pub(super) fn parse(
     match &args.prefix {
         // The command before the pipe may have failed.
         _ if text.trim().is_empty() => Err("the file is empty".into()),
-        Some(prefix) => dotenv(&text, prefix, output),
+        Some(prefix) => dotenv(&text, prefix, stored, output),
         None if document::is_json_list(&text) => json_list(&text, stored),
         None if text.trim_start().starts_with('{') => {
             Err("expected a JSON list, as `kengerctl config list -o json` and `consul kv export` write"
@@ -43,8 +44,9 @@ pub(super) fn parse(
     }
 }
 
-/// As with `--env-file`, the last line with a name counts.
-fn dotenv(text: &str, prefix: &KeyPrefix, output: Output) -> Parsed<Vec<ConfigPut>> {
+/// As with `--env-file`, the last line with a name counts. As with `config set`, an entry keeps its type: as a string, `false` would
+/// be true in most languages.
+fn dotenv(text: &str, prefix: &KeyPrefix, stored: &Stored, output: Output) -> Parsed<Vec<ConfigPut>> {
     let lines: BTreeMap<_, _> =
         env_file::dotenv(text)?.into_iter().map(|line| (line.name.clone(), line)).collect();
 
@@ -58,18 +60,24 @@ fn dotenv(text: &str, prefix: &KeyPrefix, output: Output) -> Parsed<Vec<ConfigPu
             output.remark(&format!("warning: $… in the value of {name} is not substituted"));
         }
 
-        let key = format!("{}{name}", prefix.as_str()).parse().map_err(|error| format!("{name}: {error}"))?;
-        let value = ConfigValue::new(ValueType::Str, &value.as_str().into())
-            .map_err(|error| format!("{name}: {error}"))?;
-        puts.push(ConfigPut::new(key, value));
+        let put = dotenv_put(&format!("{}{name}", prefix.as_str()), value, stored);
+        puts.push(put.map_err(|error| format!("{name}: {error}"))?);
     }
     Ok(puts)
+}
+
+fn dotenv_put(key: &str, text: &str, stored: &Stored) -> Result<ConfigPut, Invalid> {
+    let key: ConfigKey = key.parse()?;
+    let value_type = stored.get(&key).map_or(ValueType::Str, |entry| entry.content.value.value_type());
+    let value = ConfigValue::new(value_type, &typed_value(value_type, text.to_owned())?)?;
+    Ok(ConfigPut::new(key, value))
 }
 
 /// Consul's items have no type.
 #[derive(Deserialize)]
 #[serde(expecting = "an object with key and value")]
 struct Typed {
+    #[serde(alias = "type")]
     value_type: Option<ValueType>,
 }
 
@@ -78,6 +86,7 @@ struct Typed {
 struct Listed {
     key: ConfigKey,
     value: Value,
+    #[serde(alias = "type")]
     value_type: ValueType,
     description: Option<Description>,
 }
