@@ -73,7 +73,10 @@ def test_a_consul_export_replaces_only_on_request(cluster, run):
     with pytest.raises(subprocess.CalledProcessError, match="status 73"):
         run(export)
     *_, replaced, summary = run(export, "--overwrite")
-    assert (replaced, summary.partition(" (revision ")[0]) == ("~ consul/moved/text", "2 added, 1 replaced, 0 unchanged")
+    assert (replaced, summary.partition(" (revision ")[0]) == (
+        "~ consul/moved/text",
+        "2 added, 1 replaced, 0 unchanged",
+    )
 
     listed = fetch(cluster.api, "/v1/kv/moved/?recurse")
     assert [(it["Value"], it["Flags"]) for it in json.loads(listed)] == [(None, 3), ("/w==", 3), ("YQ==", 3)]
