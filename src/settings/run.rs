@@ -124,6 +124,7 @@ impl Program for Run {
         let metadata = metadata(r, meta, version);
         Some(RunConfig {
             registry,
+            names_registry: r.source("registry") != Source::Default,
             credentials,
             members_file,
             namespace: namespace?,

@@ -158,6 +158,28 @@ async fn what_the_newer_directory_has_closed_stays_closed_and_without_it_the_res
 }
 
 #[tokio::test]
+async fn a_restore_that_is_rolled_back_keeps_the_ca_and_the_later_tokens() {
+    let mut cluster = Cluster::start(1).await;
+    eventually("there is a CA", async || ca(&cluster).await.contains("CERTIFICATE")).await;
+    let first_ca = ca(&cluster).await;
+    let file = back_up(&cluster, "older.backup").await;
+    let later = admin(&cluster, "shop").await;
+    cluster.kill(1);
+    assert!(cluster.data_dir(1).join("generated-secret").exists());
+    assert_eq!(run(&cluster, 1, "restore", &[&file, "--yes"]).0, 0);
+
+    let restored = cluster.directory().join("restored");
+    fs::rename(cluster.data_dir(1), &restored).unwrap();
+    fs::rename(restored.join("replaced-1"), cluster.data_dir(1)).unwrap();
+    let (code, output) = run(&cluster, 1, "restore", &[&file, "--yes", "--keep-tokens"]);
+    assert!(code == 0 && output.contains("clients keep their pin"), "{output}");
+
+    restore(&mut cluster, &[]).await;
+    assert!(is_accepted(&cluster, &later).await);
+    eventually("the CA is back", async || ca(&cluster).await == first_ca).await;
+}
+
+#[tokio::test]
 async fn tokens_issued_after_the_backup_are_named_first_and_kept_only_on_request() {
     let mut cluster = Cluster::start(1).await;
     let old = admin(&cluster, "shop").await;

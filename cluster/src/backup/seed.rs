@@ -120,6 +120,11 @@ impl Seed {
         let folder = if earlier.is_empty() { None } else { Some(free_folder(disk, directory)?) };
         if let Some(folder) = &folder {
             files::create_private_directory(disk, folder)?;
+            // Both states need the secret, and the folder must be able to take the directory's place again.
+            let secret = directory.join(GENERATED_SECRET_FILE);
+            if disk.exists(&secret) {
+                files::replace_file(disk, folder, GENERATED_SECRET_FILE, &disk.read(&secret)?)?;
+            }
             for name in &earlier {
                 disk.rename(&directory.join(name), &folder.join(name))?;
             }

@@ -15,6 +15,8 @@ pub const KEEP_ASSETS_KEY: &str = "keep-assets";
 pub struct RunConfig {
     /// At least one.
     pub registry: Vec<Endpoint>,
+    /// `registry` is not the default.
+    pub names_registry: bool,
     pub credentials: Credentials,
     pub members_file: Option<PathBuf>,
     pub namespace: NamespaceName,

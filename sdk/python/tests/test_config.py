@@ -354,6 +354,8 @@ def test_a_batch_keeps_the_types_of_its_values_and_has_conditions(config, key):
     assert (raised.value.error, config.get(f"{key}.int")) == ("revision_mismatch", 1)
     with pytest.raises(ValueError, match="does not write"):
         config.batch({key: 3}, if_revision={"other": 0})
+    with pytest.raises(TypeError, match="for each key"):
+        config.batch({key: 3}, if_revision=0)
     with pytest.raises(ValidationError, match="64 bits"):
         config.batch({key: [10**24 + 1]})
 

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::process::Command;
 
-use crate::support::{Cluster, eventually, free_address, skip, text};
+use crate::support::{Cluster, TOKEN, eventually, free_address, kenger, skip, text};
 
 const MANUAL: &str = include_str!("../../../docs/configure-programs.md");
 
@@ -51,6 +51,19 @@ async fn exec_waits_for_the_registry_and_becomes_the_program() {
 }
 
 #[tokio::test]
+async fn exec_reads_the_registry_of_its_kenger_run() {
+    let cluster = Cluster::start(1).await;
+    cluster.json("config set shop.db staging").await;
+
+    let mut run = Command::from(kenger());
+    run.args(["run", "--ns", "shop", "--host", "127.0.0.1", "--port", "auto", "--registry"]);
+    run.args([&cluster.api_address(1).to_string(), "--", env!("CARGO_BIN_EXE_kengerctl")]);
+    run.args(["config", "exec", "shop.", "--", "printenv", "DB"]).env("KENGER_TOKEN", TOKEN);
+    let output = run.output().await.unwrap();
+    assert_eq!(text(&output.stdout), "staging\n", "{}", text(&output.stderr));
+}
+
+#[tokio::test]
 async fn exec_starts_no_program_with_a_wrong_environment() {
     let cluster = Cluster::start(1).await;
     let put = |key, value| json!({"key": key, "value": value, "value_type": "json"});
@@ -62,6 +75,9 @@ async fn exec_starts_no_program_with_a_wrong_environment() {
         put("binary.a", json!({"consul_base64": "/w=="})),
         put("long.a", json!("x".repeat((128 << 10) - 2))),
         put("longest.a", json!("x".repeat((128 << 10) - 3))),
+        put("folder/", json!("")),
+        put("folder/a", json!("hidden")),
+        put("nameless.", json!("hidden")),
         put("digit.1a", json!("hidden")),
         put("part.a.b", json!("hidden")),
     ]});
@@ -73,6 +89,8 @@ async fn exec_starts_no_program_with_a_wrong_environment() {
 
     for (prefix, code, cause) in [
         ("longest.", 0, ""),
+        ("folder/", 0, ""),
+        ("nameless.", 64, "needs a name"),
         ("none.", 66, "no configuration keys"),
         (&limited, 77, "does not cover"),
         ("twice.", 73, "both set the variable A_B"),
@@ -143,12 +161,16 @@ async fn a_mistake_leaves_the_file_as_it_is() {
     let path = cluster.directory().join("shop.json");
     fs::write(&path, "{}").unwrap();
     fs::write(cluster.directory().join(".env"), "A=1").unwrap();
+    fs::write(cluster.directory().join("own.json"), r#"{"shop.b": 1, "name": "shop"}"#).unwrap();
+    fs::write(cluster.directory().join("shop.pid"), "17\n").unwrap();
     symlink(&path, cluster.directory().join("link.json")).unwrap();
     let created = cluster.json("token create part --role read --read-config shop.a.").await;
 
     for (line, code) in [
         (format!("shop. --output shop.json --token {}", created["token"].as_str().unwrap()), 77),
         ("shop. --output .env".to_owned(), 1),
+        ("shop. --output own.json".to_owned(), 1),
+        ("shop. --output shop.pid".to_owned(), 1),
         ("shop. --output link.json".to_owned(), 1),
         ("shop. --output missing/shop.json".to_owned(), 1),
         ("shop. --output yaml".to_owned(), 64),
@@ -159,13 +181,13 @@ async fn a_mistake_leaves_the_file_as_it_is() {
         assert_eq!(output.status.code(), Some(code), "{line}: {}", text(&output.stderr));
     }
 
-    fs::write(&path, "1").unwrap();
+    fs::write(&path, "\n").unwrap();
     let log = cluster.directory().join("log");
     let mut command = watch(&cluster, "shpo. --output shop.json", "true");
     let _watcher = command.stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
     eventually("it says why", async || fs::read_to_string(&log).unwrap().contains("no configuration keys"))
         .await;
-    assert_eq!(fs::read_to_string(&path).unwrap(), "1");
+    assert_eq!(fs::read_to_string(&path).unwrap(), "\n");
 }
 
 /// The service that the manual's one calls. Like a database, it accepts some users, each with its own password.
@@ -211,8 +233,8 @@ async fn the_manuals_node_service_gets_rotated_passwords_without_a_failed_reques
     cluster.json(&format!("config set shop.env.stock.url {url}")).await;
     rotate(0).await;
 
-    let _watcher =
-        watch(&cluster, "shop.stock. --output stock.json", "kill -HUP $(cat shop.pid)").spawn().unwrap();
+    let mut watcher = cluster.command("config watch shop.stock. --output stock.json");
+    let _watcher = watcher.current_dir(directory).spawn().unwrap();
     eventually("the file exists", async || directory.join("stock.json").exists()).await;
     let address = free_address();
     let mut node = cluster.command("config exec shop.env. -- node shop.js");

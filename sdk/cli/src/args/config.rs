@@ -148,7 +148,7 @@ pub(crate) struct ConfigExecArgs {
 #[command(after_help = "\
 Examples:
   kengerctl config watch
-  kengerctl config watch shop. --output /etc/shop/config.json --then 'systemctl reload shop'")]
+  kengerctl config watch shop. --output /var/lib/shop/values.json --then 'systemctl reload shop'")]
 pub(crate) struct ConfigWatchArgs {
     /// Only keys that start with this text
     pub(crate) prefix: Option<KeyPrefix>,

@@ -154,6 +154,8 @@ class ConfigClient:
         """
         if isinstance(delete, str):
             raise TypeError(f"delete takes a list of keys, such as [{delete!r}]")
+        if not (if_revision is None or isinstance(if_revision, Mapping)):
+            raise TypeError(f"if_revision takes a revision for each key, such as {{KEY: {if_revision!r}}}")
         values = values or {}
         types = value_types or {}
         conditions = if_revision or {}

@@ -23,7 +23,9 @@ const VARIABLE_MAX_BYTES: usize = (128 << 10) - 1;
 /// Returns only if the program cannot start.
 pub(super) async fn run(client: &Client, args: ConfigExecArgs, output: Output) -> Result<(), CommandError> {
     let ConfigExecArgs { prefix, command, stale } = args;
-    let entries = read_patiently(client, &prefix, stale.stale, output).await?;
+    let mut entries = read_patiently(client, &prefix, stale.stale, output).await?;
+    // Consul stores a folder as an empty value.
+    entries.retain(|entry| !(entry.key.as_str().ends_with('/') && entry.value == ""));
     if entries.is_empty() {
         return Err(CommandError::NotFound(format!("there are no configuration keys {prefix}")));
     }
@@ -76,7 +78,10 @@ async fn read_patiently(
 /// Returns the name and the value.
 fn variable(prefix: &KeyPrefix, entry: &ConfigEntry) -> Result<(String, String), String> {
     let rest = &entry.key.as_str()[prefix.as_str().len()..];
-    if !rest.is_ascii() || !rest.starts_with(|char: char| !char.is_ascii_digit()) {
+    if rest.is_empty() {
+        return Err("a variable needs a name, but this key is the prefix itself".to_owned());
+    }
+    if !rest.is_ascii() || rest.starts_with(|char: char| char.is_ascii_digit()) {
         return Err(
             "as the name of a variable, the rest after the prefix must be ASCII, and begin with no digit"
                 .to_owned(),

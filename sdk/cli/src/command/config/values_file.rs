@@ -32,7 +32,7 @@ pub(super) async fn keep(
     output: Output,
 ) -> Result<(), CommandError> {
     // Otherwise, a mistake would show only at the next change.
-    prepare(path).and_then(|_| check_replaceable(path)).map_err(|error| cannot_write(path, &error))?;
+    prepare(path).and_then(|_| check_replaceable(path, &options.config_prefix)).map_err(|error| cannot_write(path, &error))?;
 
     let changed = Notify::new();
     tokio::select! {
@@ -132,15 +132,16 @@ fn prepare(path: &Path) -> io::Result<AtomicFile> {
     Ok(file)
 }
 
-/// Protects a file such as `.env`, whose format a user may expect this command to keep.
-fn check_replaceable(path: &Path) -> io::Result<()> {
+/// Protects a file that this command cannot have written, such as `.env` or a program's own settings.
+fn check_replaceable(path: &Path, prefix: &str) -> io::Result<()> {
     let Ok(file) = fs::File::open(path) else { return Ok(()) };
-    match serde_json::from_reader::<_, IgnoredAny>(BufReader::new(file)) {
-        Err(error) if error.is_syntax() => {
-            Err(io::Error::other("it has other content than JSON; delete it, or name another file"))
-        }
-        _ => Ok(()),
-    }
+    let objects = serde_json::Deserializer::from_reader(BufReader::new(file));
+    let has_only_values = objects.into_iter::<BTreeMap<String, IgnoredAny>>().all(|object| {
+        object.is_ok_and(|object| object.keys().all(|key| key.starts_with(prefix)))
+    });
+    has_only_values.then_some(()).ok_or_else(|| {
+        io::Error::other(format!("it has other content than the keys {prefix}* as JSON; empty it, or name another file"))
+    })
 }
 
 fn cannot_write(path: &Path, error: &io::Error) -> CommandError {

@@ -1,6 +1,7 @@
 //! Tells the formats of `config import` apart, and reads `.env` files and the output of `config list -o json`.
 
 use std::collections::BTreeMap;
+use std::env;
 
 use kenger_types::api::ConfigPut;
 use kenger_types::config::{ConfigValue, ValueType};
@@ -54,7 +55,7 @@ fn dotenv(text: &str, prefix: &KeyPrefix, stored: &Stored, output: Output) -> Pa
     for Assignment { name, value, is_literal } in lines.values() {
         let refers_to = |rest: &str| {
             let other = rest.split(|char: char| !char.is_ascii_alphanumeric() && char != '_').next();
-            rest.starts_with('{') || other.is_some_and(|other| lines.contains_key(other))
+            rest.starts_with('{') || other.is_some_and(|other| lines.contains_key(other) || env::var_os(other).is_some())
         };
         if !is_literal && value.split('$').skip(1).any(refers_to) {
             output.remark(&format!("warning: $… in the value of {name} is not substituted"));
@@ -100,6 +101,10 @@ impl TryFrom<Listed> for ListedPut {
     type Error = String;
 
     fn try_from(Listed { key, value, value_type, description }: Listed) -> Result<Self, String> {
+        // As text, the number 1.10 would lose a digit.
+        if value_type == ValueType::Str && !value.is_string() {
+            return Err(format!("{key:?}: a value of the type str must be in quotes"));
+        }
         let value = ConfigValue::new(value_type, &value).map_err(|error| format!("{key:?}: {error}"))?;
         Ok(Self(ConfigPut { description, ..ConfigPut::new(key, value) }))
     }
