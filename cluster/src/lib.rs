@@ -4,7 +4,7 @@
 //! receives heartbeats and serves the change feed. Types of openraft, sled and redb do not appear in public
 //! signatures.
 //!
-//! Modules import each other in one direction: `webhook` → `member` → `membership`, `lease`, `rollout`, `acme` → `gateways`, `health` → `leader` → `raft` → `backup`
+//! Modules import each other in one direction: `webhook` → `member` → `membership`, `lease`, `rollout`, `acme` → `gateways`, `callers`, `health` → `leader` → `raft` → `backup`
 //! → `peer`, `certificates`, `problems` → `trust` → `storage`, `feed` → `codec`, `env` and the single files (configuration, errors, shared types).
 //!
 //! Data also flows in one direction: `leader` (propose) → `storage` (log) → `raft` (apply) → `lease` and
@@ -12,6 +12,7 @@
 
 mod acme;
 pub mod backup;
+mod callers;
 pub mod certificates;
 mod codec;
 pub mod config;
@@ -44,6 +45,7 @@ pub use kenger_outbound as outbound;
 pub use kenger_state as state;
 pub use kenger_tls as tls;
 
+pub use callers::{CallerKind, Callers};
 pub use config::{MemberConfig, StoreKind};
 pub use env::Env;
 pub use error::{

@@ -40,6 +40,7 @@ mod admission;
 mod app_settings;
 mod audit;
 mod backups;
+mod callers;
 mod certificates;
 mod disk_watch;
 mod gateways;

@@ -140,6 +140,7 @@ impl Gateway {
         let dialer = setup::dialer(&config, own, Arc::clone(&router));
         let reporter = Arc::new(Reporter {
             rates: RequestRates::default(),
+            lookups: Arc::default(),
             client: client.clone(),
             process: ProcessId(fastrand::u128(..)),
             name: config.name.clone().unwrap_or_else(|| default_name(admin)),
@@ -259,7 +260,10 @@ impl Gateway {
     }
 
     pub fn registry(&self) -> RegistryCopy {
-        RegistryCopy(Arc::clone(&self.reporter.router))
+        RegistryCopy {
+            router: Arc::clone(&self.reporter.router),
+            lookups: Arc::clone(&self.reporter.lookups),
+        }
     }
 
     /// Runs until `shutdown`, or until another process replaces this one. Then finishes its requests.

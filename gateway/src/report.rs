@@ -21,6 +21,7 @@ use crate::certificates::CertificateStore;
 use crate::config::{Config, ListenerKind};
 use crate::dial::Dialer;
 use crate::discovery::FeedStatus;
+use crate::registry_copy::Lookups;
 use crate::request_rate::{RequestRates, SAMPLE_INTERVAL};
 use crate::routing::Router;
 
@@ -39,6 +40,8 @@ const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const LAST_REPORT_RETRY_FOR: Duration = Duration::from_secs(10);
 const LAST_REPORT_PAUSE: Duration = Duration::from_millis(500);
 const REGRESSIONS_MAX: usize = 16;
+/// Their names take at most 134 kB of a report.
+const LOOKUPS_MAX: usize = 2_000;
 /// Maximum number of namespaces for which a report names a failing address.
 const FAILING_ADDRESSES_MAX: usize = 8;
 
@@ -57,6 +60,7 @@ pub(crate) struct Reporter {
     pub(crate) ingress: Option<Ingress>,
     pub(crate) certificates: Option<Arc<CertificateStore>>,
     pub(crate) rates: RequestRates,
+    pub(crate) lookups: Arc<Lookups>,
 }
 
 /// Describes the routed listeners, if there are any.
@@ -199,6 +203,7 @@ impl Reporter {
         report.diagnostics.ineffective_checks =
             self.router.ineffective_checks(Diagnostics::INEFFECTIVE_CHECKS_MAX);
         report.diagnostics.rollouts = self.router.step_reports();
+        report.diagnostics.looked_up = self.lookups.take(LOOKUPS_MAX);
         report.diagnostics.regressions = self.router.regressions(REGRESSIONS_MAX);
         report.diagnostics.failing_addresses = self.router.failing_addresses(FAILING_ADDRESSES_MAX);
         report.diagnostics.failing_name_servers = self.dialer.failing_name_servers();

@@ -63,6 +63,10 @@ impl Source for GatewaySource {
         self.0.online_nodes(name).map(|(split, nodes)| Pool { split, nodes })
     }
 
+    fn note_lookup(&self, name: &NamespaceName) {
+        self.0.note_lookup(name);
+    }
+
     fn standings(&self, name: &NamespaceName) -> Standings {
         self.0.standings(name)
     }

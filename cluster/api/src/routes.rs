@@ -58,6 +58,7 @@ fn api_endpoints() -> Vec<Endpoint> {
         post(path::ROLLOUT_PROMOTE, Write, rollout::promote, "Advance a rollout"),
         post(path::ROLLOUT_ABORT, Write, rollout::abort, "Roll back a rollout"),
         post(path::ROLLOUT_ACCEPT, Write, rollout::accept, "Accept the changed paths of a rollout"),
+        post(path::ROLLOUT_CALLS, Heartbeat, rollout::calls, "Report the outcomes of direct calls"),
         post(path::HEARTBEAT, Heartbeat, heartbeat::renew, "Renew the leases of one or many nodes"),
         get(path::SYNC, Poll, sync::poll, "Poll the nodes that receive traffic"),
         get(path::WATCH, Read, watch::watch, "Follow the change feed"),

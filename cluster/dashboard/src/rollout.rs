@@ -312,8 +312,14 @@ mod tests {
         let mut figures = Figures::default();
         assert!(!panel(&viewer, &figures, &service, &rollout).0.contains("do=accept"));
 
-        let inner =
-            RolloutNow { step: 0, evidence: Evidence::default(), step_seconds: 0, reporting: 1, silent: 0 };
+        let inner = RolloutNow {
+            step: 0,
+            evidence: Evidence::default(),
+            step_seconds: 0,
+            reporting: 1,
+            silent: 0,
+            direct_calls: 0,
+        };
         let mut extension = RolloutDetails::default();
         extension.changed_paths = vec!["GET /<old>".to_owned()];
         figures.rollouts.insert(service.name().clone(), Extended { inner, extension });

@@ -16,6 +16,7 @@ use super::replica::Replica;
 use super::stats::MemberStats;
 use super::successors;
 use super::tls_report::TlsReporter;
+use crate::callers::CallerKeeper;
 use crate::config::MemberConfig;
 use crate::error::MembershipError;
 use crate::fatal::FirstFatalError;
@@ -61,6 +62,7 @@ pub(super) struct Parts {
     pub(super) read_pool: ReadPool,
     pub(super) keeper: LeaseKeeper,
     pub(super) gateways: Arc<GatewayKeeper>,
+    pub(super) callers: Arc<CallerKeeper>,
     pub(super) queries: Arc<QueryRunner>,
     pub(super) hub: Arc<Hub>,
     pub(super) obstacles: Arc<Obstacles>,

@@ -101,6 +101,9 @@ impl Service for PeerSession {
             Request::Gateways(question) => {
                 answer(async move { Response::Gateways(parts.gateways.answer(&question).await) })
             }
+            Request::Callers(message) => {
+                answer(async move { Response::Callers(parts.callers.answer(&message)) })
+            }
             Request::Ping(_) => {
                 answer(async { Response::Refused("a ping is for the connection".to_owned()) })
             }

@@ -19,6 +19,7 @@ use super::tls_report::TlsReporter;
 use super::{disk_watch, handover};
 use crate::acme;
 use crate::backup::Seed;
+use crate::callers::CallerKeeper;
 use crate::config::MemberConfig;
 use crate::env::{Env, Listener};
 use crate::error::{MembershipError, StartError};
@@ -120,6 +121,7 @@ pub(super) async fn start(
             replica.state.clone(),
             changes.subscribe_lead(),
         )),
+        callers: Arc::new(CallerKeeper::start(leader.clone(), replica.state.clone())),
         membership: Arc::new(membership(&config, &replica, &leader.observer, &proposer)),
         config,
         replica,
@@ -249,10 +251,11 @@ fn spawn_health_tasks(parts: &Arc<Parts>) {
 }
 
 fn spawn_rollout_tasks(parts: &Parts) {
-    let Parts { gateways, proposer, replica, changes, .. } = parts;
+    let Parts { callers, gateways, proposer, replica, changes, .. } = parts;
     let driver = RolloutDriver {
         authorities: Arc::clone(&replica.authorities),
         queries: Arc::clone(&parts.queries),
+        callers: Arc::clone(callers),
         gateways: Arc::clone(gateways),
         proposer: Arc::clone(proposer),
         state: replica.state.clone(),
@@ -260,6 +263,7 @@ fn spawn_rollout_tasks(parts: &Parts) {
     tokio::spawn(driver.run(changes.subscribe_lead(), parts.stopping().clone()).boxed());
 
     let starter = RolloutStarter {
+        callers: Arc::clone(callers),
         gateways: Arc::clone(gateways),
         proposer: Arc::clone(proposer),
         state: replica.state.clone(),

@@ -80,6 +80,7 @@ fn requests() -> Vec<Request> {
         Request::Rehearse([MemberId(3)].into()),
         Request::Sync(Bytes::from_static(b"padding")),
         Request::NodeAges(vec![NodeId(12)]),
+        Request::Callers(Bytes::from_static(b"{\"sightings\":{}}")),
     ]
 }
 
@@ -173,6 +174,7 @@ fn responses() -> Vec<Response> {
             heard: Some(Duration::from_millis(34)),
             registered: None,
         }])),
+        Response::Callers(Ok(Bytes::from_static(b"{}"))),
     ]
 }
 

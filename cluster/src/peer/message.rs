@@ -79,6 +79,8 @@ pub(crate) enum Request {
     Sync(Bytes),
     /// Asks the leader how long ago it heard from these nodes.
     NodeAges(Vec<NodeId>),
+    /// A message about direct callers, see [`crate::callers`].
+    Callers(Bytes),
 }
 
 /// The state of a member differs from that of others after a log entry.
@@ -116,6 +118,7 @@ impl Request {
             Request::Rehearse(_) => "rehearse",
             Request::Sync(_) => "sync",
             Request::NodeAges(_) => "node ages",
+            Request::Callers(_) => "callers",
         }
     }
 
@@ -133,6 +136,7 @@ impl Request {
             | Request::Rehearse(_)
             | Request::Sync(_)
             | Request::NodeAges(_) => Schema::V7,
+            Request::Callers(_) => Schema::V9,
             _ => Schema::V1,
         }
     }
@@ -163,6 +167,7 @@ impl Request {
             | Request::ChangeMembers(..)
             | Request::Gateways(_)
             | Request::StateDiffers(_)
+            | Request::Callers(_)
             | Request::TlsReport
             | Request::Clock => matches!(purpose, Purpose::Client),
             Request::Heartbeats(_) | Request::LastHeard(_) | Request::NodeAges(_) => {
@@ -222,6 +227,8 @@ pub(crate) enum Response {
     Rehearsed(Duration),
     /// To [`Request::NodeAges`].
     NodeAges(Result<Vec<NodeAges>, ReadError>),
+    /// To [`Request::Callers`].
+    Callers(Result<Bytes, ReadError>),
 }
 
 impl Response {
@@ -237,6 +244,7 @@ impl Response {
             | Response::Vitals(_)
             | Response::Rehearsed(_)
             | Response::NodeAges(_) => Schema::V7,
+            Response::Callers(_) => Schema::V9,
             _ => Schema::V1,
         }
     }
@@ -265,6 +273,7 @@ impl Response {
             Response::Vitals(_) => "vitals",
             Response::Rehearsed(_) => "rehearsed",
             Response::NodeAges(_) => "node ages",
+            Response::Callers(_) => "callers",
         }
     }
 }

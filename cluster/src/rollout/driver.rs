@@ -9,7 +9,7 @@ use kenger_mutant::{self as mutant, Mutant};
 use kenger_state::{
     Command, NamespaceKey, NamespaceRecord, RolloutAction, RolloutReason, SeenRollout, State,
 };
-use kenger_types::api::RolloutDetails;
+use kenger_types::api::{RolloutDetails, RolloutNow};
 use kenger_types::policy::Policy;
 use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::Evidence;
@@ -22,6 +22,7 @@ use super::crashes::RecentCrashes;
 use super::query_runner::QueryRunner;
 use super::start_timeout;
 use super::veto::QueryVeto;
+use crate::callers::CallerKeeper;
 use crate::gateways::GatewayKeeper;
 use crate::leader::{LeadTerm, Proposer};
 use crate::raft::StateHandle;
@@ -32,6 +33,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct RolloutDriver {
     pub(crate) authorities: Arc<Authorities>,
+    pub(crate) callers: Arc<CallerKeeper>,
     pub(crate) gateways: Arc<GatewayKeeper>,
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) queries: Arc<QueryRunner>,
@@ -57,6 +59,7 @@ impl RolloutDriver {
             if std::mem::replace(&mut known_term, term) != term {
                 watches.clear();
             }
+            self.callers.forget_ended_rollouts();
             let Some(term) = term else { continue };
             self.look(term, &mut watches).await;
         }
@@ -77,7 +80,9 @@ impl RolloutDriver {
                 let (watch, veto) = watches.entry(namespace.id).or_default();
                 let stable = nodes(&state, namespace, rollout.from.as_str());
                 let has_way_back = !stable.is_empty();
-                let reports = reports.remove(&namespace.name).unwrap_or_default();
+                let mut reports = reports.remove(&namespace.name).unwrap_or_default();
+                self.callers.look(&namespace.name, rollout, &mut reports);
+                let has_unreported_calls = reports.has_unreported_calls;
                 let policy = state
                     .resource::<Policy>(namespace.name.as_str())
                     .map(|policy| policy.value)
@@ -106,15 +111,19 @@ impl RolloutDriver {
                     canary_start_seconds: start_seconds(&rollout.to),
                     stable_start_seconds: start_seconds(&rollout.from),
                 });
-                veto.look(&self.queries, namespace, has_way_back, &mut assessment);
+                veto.look(&self.queries, namespace, has_way_back, has_unreported_calls, &mut assessment);
 
                 let Assessment { now, finding, verdict, changed_paths, diverted, seconds_left } = assessment;
                 self.divert(term, namespace, diverted).await;
                 let (_, release) =
                     releases.entry(rollout.id).or_insert_with(|| (namespace, Release::default()));
+                let finding = match finding {
+                    Finding::Fails(failure) => Finding::Fails(with_direct_calls(failure, &now)),
+                    other => other,
+                };
                 release.findings.push((&namespace.name, finding));
                 release.evidence.push((namespace.id, now.evidence));
-                let result = advice.conclude(verdict.clone(), &now.evidence);
+                let result = advice.conclude(with_direct_calls(verdict.clone(), &now), &now.evidence);
                 release.verdicts.push(match rollout.with.is_empty() {
                     true => result,
                     false => reason::in_namespace(&namespace.name, result),
@@ -127,6 +136,7 @@ impl RolloutDriver {
                 extension.suggestion = advice.suggestion;
                 figures.insert(namespace.name.clone(), Extended { inner: now, extension });
             }
+            self.callers.share(active.iter().map(|namespace| namespace.name.clone()).collect());
             for (namespace, release) in releases.into_values() {
                 self.decide(term, namespace, release).await;
             }
@@ -184,6 +194,11 @@ impl RolloutDriver {
             }
         }
     }
+}
+
+/// The stored evidence of a rollout does not say who has reported it, so its last reason does.
+fn with_direct_calls(verdict: Reason, now: &RolloutNow) -> Reason {
+    if now.direct_calls > 0 { reason::with_direct_calls(verdict, now.direct_calls) } else { verdict }
 }
 
 /// Returns the online nodes of a version.

@@ -1,6 +1,6 @@
 //! Plans rollouts, and drives them while this member leads.
 //!
-//! [`plan`] turns a request into the command that starts a rollout. Each second, [`driver`] gives the reports of all gateways to
+//! [`plan`] turns a request into the command that starts a rollout. Each second, [`driver`] gives the reports of all gateways and callers to
 //! [`kenger_judge`], and proposes its decision about each release. The command names the rollout as the leader saw it, and has no
 //! effect if the rollout has changed since. [`query_runner`] evaluates its Prometheus queries, by which [`veto`] overrides the judge.
 //! [`advice`] names the pages that its checks leave out. [`start_timeout`] says how long a version without [`crashes`] may be absent.

@@ -10,6 +10,7 @@ use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::{Invalid, NamespaceName, Share, rollout_plan, traffic};
 
 use super::hold::has_auto_rollouts;
+use crate::callers::Callers;
 
 /// A request with the defaults of its policies, which has passed all checks that need no gateway.
 #[derive(Debug)]
@@ -18,27 +19,40 @@ pub struct RolloutPlan<'a> {
     request: RolloutRequest,
     services: Vec<Replacement>,
     is_rollback: bool,
+    /// Somebody has asked for checks. The default check of automatic rollouts is no reason to insist on a gateway.
+    wants_checks: bool,
 }
 
 impl<'a> RolloutPlan<'a> {
     /// # Errors
     /// The policies disagree, a version is mistyped, or the options are too many.
     pub fn new(state: &'a State, mut request: RolloutRequest) -> Result<Self, Invalid> {
-        request.apply_defaults(|ns| {
-            state.resource::<Policy>(ns.as_str()).map(|it| it.value.rollout_defaults()).unwrap_or_default()
-        })?;
+        let policy =
+            |ns: &NamespaceName| state.resource::<Policy>(ns.as_str()).map(|it| it.value).unwrap_or_default();
+        let own = policy(&request.ns).rollout;
+        let names_checks = request.checks.is_some() || own.checks.is_some() || own.replay.is_some();
+        request.apply_defaults(|ns| policy(ns).rollout_defaults())?;
         request.options().validate()?;
+        let has_texts = [&request.require_text, &request.forbid_text]
+            .into_iter()
+            .flatten()
+            .any(|texts| !texts.is_empty());
+        let wants_checks = (names_checks || has_texts) && !request.options().checks.is_empty();
 
         let services = request.services();
         for Replacement { ns, from, to } in &services {
             state.check_versions(ns, |check| check.rollout(from.as_ref(), to))?;
         }
-        Ok(Self { state, request, services, is_rollback: false })
+        Ok(Self { state, request, services, is_rollback: false, wants_checks })
     }
 
     /// Records that an operator returns to an earlier version.
     pub fn mark_as_rollback(&mut self) {
         self.is_rollback = true;
+    }
+
+    pub fn namespaces(&self) -> Vec<NamespaceName> {
+        self.services.iter().map(|service| service.ns.clone()).collect()
     }
 
     /// Returns whether [`RolloutPlan::into_command`] looks at the gateways.
@@ -48,23 +62,26 @@ impl<'a> RolloutPlan<'a> {
         exists && (!self.request.settings().manual || !self.request.options().checks.is_empty())
     }
 
-    /// Returns the command that starts the rollout in the name of `by`.
+    /// Returns the command that starts the rollout in the name of `by`. `callers` are those of [`RolloutPlan::namespaces`].
     ///
     /// # Errors
-    /// No gateway can provide the evidence.
+    /// Neither gateways nor callers can provide the evidence.
     pub fn into_command(
         mut self,
         gateways: &[WithDiagnostics<Gateway>],
+        callers: &[Callers],
         by: &str,
     ) -> Result<Command, Reason> {
-        let options = self.request.options();
-        if self.needs_gateways() {
+        if self.needs_gateways() && self.relies_on_callers(gateways, callers) {
+            self.request.checks = None;
+        } else if self.needs_gateways() {
             for service in &self.services {
-                check_gateways(gateways, &service.ns, &options)?;
+                check_gateways(gateways, &service.ns, &self.request.options())?;
             }
-            self.choose_pace(gateways);
+            self.choose_pace(gateways, callers);
         }
 
+        let options = self.request.options();
         let settings = self.request.settings();
         let RolloutRequest { steps, again, replace, if_revision, .. } = self.request;
         Ok(Command::StartRollout {
@@ -80,10 +97,24 @@ impl<'a> RolloutPlan<'a> {
         })
     }
 
+    /// Callers cannot stand in for a gateway that has fallen silent, send checks, or pair the versions of several services.
+    fn relies_on_callers(&self, gateways: &[WithDiagnostics<Gateway>], callers: &[Callers]) -> bool {
+        let mut serving = gateways.iter().filter(|gateway| gateway.namespaces.contains_key(&self.request.ns));
+        matches!(callers, [only] if only.can_report())
+            && !self.wants_checks
+            && serving.all(|gateway| gateway.status == GatewayStatus::Unable)
+    }
+
     /// The shares follow the service with the fewest requests, and the one with the smallest canary.
-    fn choose_pace(&mut self, gateways: &[WithDiagnostics<Gateway>]) {
+    fn choose_pace(&mut self, gateways: &[WithDiagnostics<Gateway>], callers: &[Callers]) {
+        // Nobody counts direct calls between rollouts, so a service that has only those may be busy.
+        let quiet_ok = self.request.settings().quiet_ok;
+        let is_measured = self.services.iter().zip(callers).all(|(service, callers)| {
+            let is_called = (callers.has_reporting() || callers.has_unreported()) && !quiet_ok;
+            is_traffic_known(gateways, &service.ns)
+                && !(is_called && traffic::requests_per_second(gateways, &service.ns) == 0.0)
+        });
         // The steps of a manual rollout do not wait for requests, so low traffic is no reason to skip one.
-        let is_measured = self.services.iter().all(|service| is_traffic_known(gateways, &service.ns));
         if self.request.steps.is_some() || self.request.settings().manual || !is_measured {
             return;
         }

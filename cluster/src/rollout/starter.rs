@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 use super::hold::hold_command;
 use super::plan::{RolloutPlan, is_traffic_known};
 use super::queue::VersionQueue;
+use crate::callers::CallerKeeper;
 use crate::error::{ProposeError, ReadError};
 use crate::gateways::GatewayKeeper;
 use crate::leader::{LeadTerm, Proposer};
@@ -96,6 +97,7 @@ impl Namespaces {
 }
 
 pub(crate) struct RolloutStarter {
+    pub(crate) callers: Arc<CallerKeeper>,
     pub(crate) gateways: Arc<GatewayKeeper>,
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) state: StateHandle,
@@ -223,8 +225,11 @@ impl Turn<'_> {
             return Err(Obstacle::UnknownTraffic);
         }
 
-        self.propose(plan.into_command(&gateways, AUTO_ROLLOUT_AUTHOR).map_err(Obstacle::NoEvidence)?)
-            .await?;
+        let callers = self.starter.callers.of(&plan.namespaces()).await;
+        self.propose(
+            plan.into_command(&gateways, &callers, AUTO_ROLLOUT_AUTHOR).map_err(Obstacle::NoEvidence)?,
+        )
+        .await?;
         tracing::info!(namespace = %ns, from = from.label(), to = to.label(), "a rollout has started automatically");
         Ok(())
     }

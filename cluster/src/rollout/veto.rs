@@ -63,6 +63,7 @@ impl QueryVeto {
         runner: &Arc<QueryRunner>,
         namespace: &NamespaceRecord,
         has_way_back: bool,
+        has_unreported_calls: bool,
         assessment: &mut Assessment,
     ) {
         let options = &namespace.rollout_options;
@@ -72,7 +73,8 @@ impl QueryVeto {
 
         self.follow(rollout);
         // Without gateways, nothing counts the requests of a manual rollout.
-        let is_unmeasured = rollout.settings.manual && assessment.now.reporting == 0;
+        let is_unmeasured =
+            has_unreported_calls || (rollout.settings.manual && assessment.now.reporting == 0);
         self.note_traffic(rollout.step > 0 && (assessment.now.evidence.canary.requests > 0 || is_unmeasured));
 
         self.poll(|| {

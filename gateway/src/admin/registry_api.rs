@@ -55,13 +55,14 @@ const REDIRECTS_MAX: usize = 3;
 /// These paths wait for an event.
 const WAITING: [&str; 3] = [path::SYNC, path::GATEWAY_WAIT, path::NODE_DRAIN];
 /// These writes have the same effect when they are sent twice, unless they have a condition.
-const REPEATABLE: [&str; 6] = [
+const REPEATABLE: [&str; 7] = [
     path::NODE_REGISTER,
     path::NODE_REGISTER_STATIC,
     path::NODE_DEREGISTER,
     path::NODE_DRAIN,
     path::HEARTBEAT,
     path::GATEWAY_REPORT,
+    path::ROLLOUT_CALLS,
 ];
 
 #[derive(Debug)]
@@ -167,7 +168,7 @@ impl RegistryApi {
         }
         let is_large = body.size_hint().upper().is_none_or(|bytes| bytes > SMALL_BODY_BYTES);
         let max_bytes = body_max_bytes(head.uri.path());
-        let permits = u32::try_from(max_bytes / BODY_MAX_BYTES).unwrap_or(u32::MAX);
+        let permits = u32::try_from(max_bytes.div_ceil(BODY_MAX_BYTES)).unwrap_or(u32::MAX);
         let _large_body =
             is_large.then(|| self.large_bodies.try_acquire_many(permits).map_err(busy)).transpose()?;
         let body = receive(body, max_bytes).await?;

@@ -351,6 +351,9 @@ pub struct Diagnostics {
     /// such as event streams that may never end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub streaming_nodes: Vec<NodeId>,
+    /// The namespaces that its name server was asked for since its previous report. Only in reports.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub looked_up: Vec<NamespaceName>,
     /// What the gateway has left out, because its report was too large.
     #[serde(default, skip_serializing_if = "Omitted::is_nothing")]
     pub omitted: Omitted,

@@ -100,7 +100,7 @@ random_id!(
     Incarnation
 );
 random_id!(
-    /// The id of a gateway's process, chosen at random when it starts.
+    /// The id of the process of a gateway or a direct caller, chosen at random when it starts.
     ProcessId
 );
 

@@ -28,6 +28,7 @@
 pub mod address;
 pub mod api;
 pub mod audit;
+pub mod calls;
 pub mod certificate;
 pub mod cluster;
 pub mod config;

@@ -36,6 +36,8 @@ pub const WAIT_MAX_MS: u64 = 300_000;
 pub const GATEWAY_NAME_MAX_BYTES: usize = 128;
 /// Size of a gateway's report in bytes.
 pub const REPORT_MAX_BYTES: usize = BODY_MAX_BYTES;
+/// Size of a direct caller's report in bytes.
+pub const CALL_REPORT_MAX_BYTES: usize = 64 << 10;
 /// Number of nodes in one report of a gateway.
 pub const REPORT_MAX_NODES: usize = 500;
 /// Number of versions of a namespace in one report of a gateway.

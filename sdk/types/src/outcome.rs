@@ -3,6 +3,16 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// One of the two versions in a rollout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Arm {
+    /// The new version.
+    Canary,
+    /// The old version.
+    Stable,
+}
+
 /// How a request to a node ended. Each request has one outcome, whatever its duration, or is [dismissed](Counter::Dismissed).
 ///
 /// The classes do not depend on HTTP status codes: another protocol, such as gRPC, maps its final status to them.

@@ -22,24 +22,32 @@ use crate::{http, names};
 
 pub(super) async fn health(call: &Call<'_>, name: &str) -> Result<Response> {
     let only_passing = call.params.flag("passing")?;
-    of_service(call, name, |Entry { host, service, mut checks, is_taken_out, .. }| {
-        // Last, because released versions have the service's own check first.
-        checks.push(serf_health(&host));
-        let is_listed =
-            !is_taken_out && (!only_passing || checks.iter().all(|check| check["Status"] == PASSING));
-        is_listed
-            .then(|| json!({"Node": machine(&host, call.datacenter), "Service": service, "Checks": checks}))
-    })
+    of_service(
+        call,
+        name,
+        only_passing || !call.is_scraper,
+        |Entry { host, service, mut checks, is_taken_out, .. }| {
+            // Last, because released versions have the service's own check first.
+            checks.push(serf_health(&host));
+            let is_listed =
+                !is_taken_out && (!only_passing || checks.iter().all(|check| check["Status"] == PASSING));
+            is_listed.then(
+                || json!({"Node": machine(&host, call.datacenter), "Service": service, "Checks": checks}),
+            )
+        },
+    )
     .await
 }
 
 pub(super) async fn checks(call: &Call<'_>, name: &str) -> Result<Response> {
-    of_service(call, name, |entry| entry.checks).await
+    of_service(call, name, false, |entry| entry.checks).await
 }
 
 pub(super) async fn service(call: &Call<'_>, name: &str) -> Result<Response> {
-    of_service(call, name, |entry| (!entry.is_taken_out).then(|| entry.catalog_service(call.datacenter)))
-        .await
+    of_service(call, name, !call.is_scraper, |entry| {
+        (!entry.is_taken_out).then(|| entry.catalog_service(call.datacenter))
+    })
+    .await
 }
 
 /// Lists the checks of one machine, or of all.
@@ -172,13 +180,18 @@ fn selected<'a>(
     wanted.map(move |instance| Entry::new(&instance, datacenter))
 }
 
-/// Renders the nodes of a service that have all requested tags.
+/// Renders the nodes of a service that have all requested tags. With `is_lookup`, the client may call them.
 async fn of_service<I: IntoIterator<Item = Value>>(
     call: &Call<'_>,
     name: &str,
+    is_lookup: bool,
     render: impl Fn(Entry) -> I,
 ) -> Result<Response> {
     let ns = in_any_case(call, names::namespace("service", &[name])?).await;
+    if is_lookup {
+        call.principal.note_lookup(&ns);
+    }
+
     let has_tags = |entry: &Entry| {
         call.params.all("tag").all(|tag| entry.tags().any(|own| own.eq_ignore_ascii_case(tag)))
     };

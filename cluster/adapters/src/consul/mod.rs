@@ -19,8 +19,8 @@ mod scope;
 
 use std::borrow::Cow;
 
-use axum::http::header::{AUTHORIZATION, VIA};
-use axum::http::{Method, StatusCode};
+use axum::http::header::{AUTHORIZATION, USER_AGENT, VIA};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use kenger_api::adapter::{HttpAdapter, Principal, Registry, Request, Result};
@@ -60,6 +60,8 @@ struct Call<'a> {
     agent: Host,
     /// It has come through a gateway on that machine.
     is_local_agent: bool,
+    /// It looks like one of a monitoring system, which only scrapes the nodes.
+    is_scraper: bool,
     datacenter: &'a str,
     index: &'a Index,
     changes: &'a Changes,
@@ -114,6 +116,7 @@ impl Consul {
             body,
             agent: connection.sender(&head.headers)?,
             is_local_agent: is_relayed && !head.headers.contains_key(PLAINTEXT_CLIENT),
+            is_scraper: is_scraper(&head.headers, &params),
             index: if head.method == Method::GET { &self.read_index } else { &self.write_index },
             registry: &self.registry,
         };
@@ -130,6 +133,12 @@ impl Consul {
         };
         routed.unwrap_or_else(|| Err(http::unsupported_endpoint(head)))
     }
+}
+
+/// VictoriaMetrics names itself. Prometheus sends Go's default user agent, but always waits for two minutes.
+fn is_scraper(headers: &HeaderMap, params: &Params) -> bool {
+    let agent = headers.get(USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    agent.starts_with("vm_promscrape") || params.get("wait") == Some("120000ms")
 }
 
 async fn read(call: &Call<'_>, path: &str) -> Option<Result<Response>> {

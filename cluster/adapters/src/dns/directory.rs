@@ -20,10 +20,16 @@ pub(super) struct Target {
     pub(super) weight: u16,
 }
 
+struct Found {
+    targets: Arc<[Target]>,
+    /// The namespace whose split they follow. `None` if the client has named a version.
+    ns: Option<NamespaceName>,
+}
+
 pub(super) struct Directory {
     source: Arc<dyn Source>,
     revision: Option<Revision>,
-    targets: HashMap<String, Option<Arc<[Target]>>>,
+    targets: HashMap<String, Option<Found>>,
     /// All namespaces by their names in lower case. Built for the first query that needs it.
     lower_case: Option<HashMap<String, NamespaceName>>,
 }
@@ -46,17 +52,26 @@ impl Directory {
 
     /// `name` is `NAMESPACE` or `VERSION.NAMESPACE`, in lower case. Returns `None` if there is no such namespace or version.
     pub(super) fn find(&mut self, name: &str) -> Option<Arc<[Target]>> {
-        if let Some(known) = self.targets.get(name) {
-            return known.clone();
+        if !self.targets.contains_key(name) {
+            let found = self.resolve(name);
+            self.targets.insert(name.to_owned(), found);
         }
 
-        // Both may contain dots. The longest namespace wins.
-        let found = self.pool(name).map(|pool| targets(&self.without_withheld(pool))).or_else(|| {
-            name.match_indices('.')
-                .find_map(|(dot, _)| of_version(self.pool(&name[dot + 1..])?, &name[..dot]))
-        });
-        self.targets.insert(name.to_owned(), found.clone());
-        found
+        let Found { targets, ns } = self.targets.get(name)?.as_ref()?;
+        ns.iter().for_each(|ns| self.source.note_lookup(ns));
+        Some(Arc::clone(targets))
+    }
+
+    /// Both parts of a name may contain dots. The longest namespace wins.
+    fn resolve(&mut self, name: &str) -> Option<Found> {
+        if let Some(pool) = self.pool(name) {
+            let ns = pool.nodes.first().map(|node| node.ns.clone());
+            return Some(Found { targets: targets(&self.without_withheld(pool)), ns });
+        }
+
+        let mut dots = name.match_indices('.');
+        let targets = dots.find_map(|(dot, _)| of_version(self.pool(&name[dot + 1..])?, &name[..dot]))?;
+        Some(Found { targets, ns: None })
     }
 
     /// Keeps the versions that have a share or are a fallback.

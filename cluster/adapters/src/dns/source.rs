@@ -15,6 +15,9 @@ pub trait Source: Send + Sync + 'static {
 
     fn pool(&self, name: &NamespaceName) -> Option<Pool>;
 
+    /// Notes that a client was sent the nodes of a namespace, and may call them.
+    fn note_lookup(&self, _name: &NamespaceName) {}
+
     /// Returns which versions of a namespace may serve.
     fn standings(&self, _name: &NamespaceName) -> Standings {
         Standings::default()
@@ -48,6 +51,10 @@ impl Source for Registry {
             split: namespace.split.clone(),
             nodes: view.nodes(namespace).map(|node| node.view().into()).collect(),
         })
+    }
+
+    fn note_lookup(&self, name: &NamespaceName) {
+        Registry::note_lookup(self, name);
     }
 
     fn standings(&self, name: &NamespaceName) -> Standings {

@@ -124,7 +124,17 @@ impl Service {
         clock: &Clock,
     ) -> Result<ServiceInfo> {
         let before_ms = clock.response_ms().await;
-        self.info(&self.read(principal).await?, selection, before_ms)
+        let view = self.read(principal).await?;
+        self.called_namespaces(&view).for_each(|ns| principal.note_lookup(&ns));
+        self.info(&view, selection, before_ms)
+    }
+
+    /// Returns the namespaces whose rollouts affect a caller of the service.
+    pub(super) fn called_namespaces(&self, view: &View) -> impl Iterator<Item = NamespaceName> + use<> {
+        let is_interface = self.name.starts_with(dubbo::PROVIDERS_PREFIX);
+        let applications =
+            if is_interface { BTreeSet::from_iter(self.dependencies(view)) } else { BTreeSet::new() };
+        applications.into_iter().chain([self.located(view).ns])
     }
 
     /// Returns the instances that clients may use or wait for. As in Nacos, disabled ones are omitted.

@@ -36,6 +36,7 @@ pub(super) async fn serve(principal: &Principal, request: &Request) -> Result<Re
     }
 
     let view = principal.read(Freshness::BestEffort).await?;
+    resource_names.iter().for_each(|name| principal.note_lookup(name));
     let resources = resource_names.iter().map(|name| assignment(&view, name)).collect::<Result<Value>>()?;
     // Not the revision, which changes with every other namespace.
     let version = names::hash(resources.to_string());

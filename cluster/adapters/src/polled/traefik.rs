@@ -11,7 +11,7 @@ use crate::instance::{Instance, instances};
 
 pub(super) async fn serve(principal: &Principal, request: &Request) -> Result<Response> {
     let view = principal.read(Freshness::BestEffort).await?;
-    let namespaces = selected(&view, request)?.into_iter();
+    let namespaces = selected(&view, request)?.into_iter().inspect(|it| principal.note_lookup(&it.name));
     let services: Map<_, _> =
         namespaces.map(|it| (it.name.to_string(), service(&instances(&view, it)))).collect();
 

@@ -1,10 +1,14 @@
 //! Limits of concurrent requests, separate for each kind: heartbeats are served while lists pile up.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kenger_cluster::read_pool::DOWNLOADS_MAX;
 use kenger_cluster::turns::{Turn, Turns};
 use kenger_types::ErrorCode;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::caller::Caller;
 use super::quota::{Quota, Reservation};
@@ -12,6 +16,8 @@ use crate::error::HttpError;
 use crate::token::TokenHash;
 
 const HEARTBEATS_MAX: usize = 8_192;
+/// Reports of direct callers per second, and in flight. During an election, they leave half of the permits to heartbeats.
+const CALL_REPORTS_MAX: usize = HEARTBEATS_MAX / 2;
 const WRITES_MAX: usize = 4_096;
 /// A token for some namespaces must not fill the leader's queue of proposals, even through five members.
 const SCOPED_PROPOSALS_MAX: usize = 1_024;
@@ -51,6 +57,9 @@ pub(crate) struct RequestLimits {
     bodies: Arc<Quota>,
     adapter_bodies: Arc<Quota>,
     heartbeat_nodes: Arc<Quota>,
+    call_reports: Arc<Quota>,
+    /// Keeps the reservation of each report for a second.
+    recent_call_reports: Mutex<VecDeque<(Instant, Arc<Reservation>)>>,
     proposals: Turns<Option<TokenHash>>,
     config_writes: Turns<Option<TokenHash>>,
     parses: Turns<Option<TokenHash>>,
@@ -70,6 +79,8 @@ impl RequestLimits {
             bodies: Quota::new(BODIES_MAX_BYTES),
             adapter_bodies: Quota::new(ADAPTER_BODIES_MAX_BYTES),
             heartbeat_nodes: Quota::new(SCOPED_HEARTBEAT_NODES_MAX),
+            call_reports: Quota::new(CALL_REPORTS_MAX),
+            recent_call_reports: Mutex::default(),
             proposals: Turns::new(SCOPED_PROPOSALS_MAX),
             config_writes: Turns::new(1),
             parses: Turns::new(PARSES_MAX),
@@ -109,6 +120,19 @@ impl RequestLimits {
     ) -> Result<Reservation, HttpError> {
         let mut reservation = self.heartbeat_nodes.reserve_nothing(caller);
         (!caller.is_scoped() || reservation.grow(nodes)).then_some(reservation).ok_or_else(too_many)
+    }
+
+    /// Counts the report of a direct caller until the result is dropped, and at least for a second.
+    pub(crate) fn reserve_call_report(&self, caller: &Caller) -> Result<Arc<Reservation>, HttpError> {
+        let now = Instant::now();
+        let mut recent = self.recent_call_reports.lock();
+        while recent.front().is_some_and(|(at, _)| now - *at >= Duration::from_secs(1)) {
+            recent.pop_front();
+        }
+
+        let reservation = Arc::new(reserve(&self.call_reports, caller)?);
+        recent.push_back((now, Arc::clone(&reservation)));
+        Ok(reservation)
     }
 
     /// Waits while a token for some namespaces has too many proposals in flight.
@@ -162,6 +186,18 @@ mod tests {
     use super::*;
     use crate::access::testing::scoped;
     use crate::token::Role;
+
+    #[tokio::test(start_paused = true)]
+    async fn reports_of_calls_have_a_rate_that_one_token_cannot_use_up() {
+        let limits = RequestLimits::new(1_000);
+        let [shop, pay] = ["shop", "pay"].map(|ns| scoped(ns, Role::Register));
+        let accepted = |caller| std::iter::from_fn(|| limits.reserve_call_report(caller).ok()).count();
+
+        assert_eq!(accepted(&shop), CALL_REPORTS_MAX * 8 / 9);
+        assert!(accepted(&pay) > 0);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!(accepted(&shop), CALL_REPORTS_MAX * 8 / 9);
+    }
 
     #[test]
     fn a_token_for_one_namespace_leaves_room_in_the_queues_of_heartbeats_and_proposals() {

@@ -1,4 +1,4 @@
-//! The sender of a request: its connection (`client`), its rights (`caller`, `rule`), and whether it is a gateway (`reader`).
+//! The sender of a request: its connection (`client`), its rights (`caller`, `rule`), and whether it is a gateway (`reader`) or a `view`.
 //!
 //! Tokens come from the settings, `api_tokens` and `issued`, and meet in one `table`. `authenticator` finds the caller
 //! there, directly or through a `session` or `ticket`. Limits on concurrent requests keep one token from using the whole member.
@@ -18,6 +18,7 @@ pub(crate) mod session;
 mod session_store;
 mod table;
 pub(crate) mod ticket;
+pub(crate) mod view;
 
 pub(crate) use authenticator::{Authenticator, CallerWatch};
 pub(crate) use caller::Caller;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use kenger_cluster::connections::InUse;
 use kenger_cluster::state::{Declared, NodeRecord};
-use kenger_cluster::{FeedFilter, read_pool};
+use kenger_cluster::{CallerKind, FeedFilter, read_pool};
 use kenger_types::api::{
     ConfigAdd, ConfigDelete, ConfigUpdate, HeartbeatBatchItem, NodeAddress, NodeDeregister, NodeRegister,
 };
@@ -51,6 +51,13 @@ impl Principal {
     /// Continues in the read pool, where the caller may do any amount of work with the view.
     pub async fn read(&self, freshness: Freshness) -> Result<View> {
         self.pooled_view(RequestKind::Read, freshness).await
+    }
+
+    /// Notes that the client may call the nodes of a namespace directly, if it may read them.
+    pub fn note_lookup(&self, ns: &NamespaceName) {
+        if self.caller.allows(ns) {
+            self.api.member().note_caller(ns, CallerKind::Lookup);
+        }
     }
 
     /// As [`Principal::read`], for a long poll. One change may wake more of them than the limit of reads allows.

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use kenger_cluster::read_pool::ReadPool;
 use kenger_cluster::state::{Actor, AddressClaim, Command, Declared, KnownNodes, NodeRecord, NodeSpec};
-use kenger_cluster::{FeedFilter, Subscription};
+use kenger_cluster::{CallerKind, FeedFilter, Subscription};
 use kenger_types::api::NodeAddress;
 use kenger_types::cluster::MemberAddress;
-use kenger_types::{NodeId, Revision, Weight};
+use kenger_types::{NamespaceName, NodeId, Revision, Weight};
 use tokio_util::sync::CancellationToken;
 
 use super::{Result, View};
@@ -45,6 +45,11 @@ impl Registry {
 
     pub fn subscribe(&self, after: Revision, filter: FeedFilter) -> Subscription {
         self.0.member().subscribe(Some(after), filter)
+    }
+
+    /// Notes that a client may call the nodes of a namespace directly.
+    pub fn note_lookup(&self, ns: &NamespaceName) {
+        self.0.member().note_caller(ns, CallerKind::Lookup);
     }
 
     pub fn read_pool(&self) -> &ReadPool {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kenger_cluster::state::State as Registry;
 use kenger_cluster::state::audit::{AuditEvent, Retention};
-use kenger_cluster::{Condition, Reader};
+use kenger_cluster::{CallerKind, Condition, Reader};
 use kenger_types::gateway::{
     Delay, Diagnostics, ForgetOutcome, Gateway, GatewayForget, GatewayReport, NamespaceTraffic, Propagation,
     WithDiagnostics,
@@ -63,6 +63,10 @@ pub(crate) async fn report(
         && admin.ip().is_unspecified()
     {
         admin.set_ip(sender.ip());
+    }
+
+    for ns in std::mem::take(&mut diagnostics.looked_up).iter().filter(|ns| caller.allows(ns)) {
+        api.member().note_caller(ns, CallerKind::Lookup);
     }
 
     let mut report = WithDiagnostics::from(report);

@@ -86,6 +86,7 @@ impl Scene {
                 step_seconds: 0,
                 reporting: 1,
                 silent: 0,
+                direct_calls: 0,
             },
             verdict: reason::failed(),
             finding: self.judged.clone(),

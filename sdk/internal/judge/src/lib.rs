@@ -17,16 +17,11 @@ pub use compare::probation::Probation;
 pub use decide::coverage::regression;
 pub use decide::decision::{Decision, Finding, decide};
 pub use decide::watch::{Assessment, Watch};
+pub use kenger_types::outcome::Arm;
+pub use measure::calls::CallLedger;
 pub use measure::meter::{Attempt, Client, History, Meter, Pattern, without_query};
 pub use measure::observation::{Observation, OnlineNode, StepReports};
 pub use measure::word::Word;
-
-/// One of the two versions in a rollout.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Arm {
-    Canary,
-    Stable,
-}
 
 /// A version or a path that does not work is given up after this time, which is enough for a restart.
 pub const DEAD_SECONDS: u32 = 20;

@@ -7,7 +7,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::limits::{BATCH_BODY_MAX_BYTES, BODY_MAX_BYTES};
+use crate::limits::{BATCH_BODY_MAX_BYTES, BODY_MAX_BYTES, CALL_REPORT_MAX_BYTES};
 
 mod config;
 mod config_batch;
@@ -36,10 +36,10 @@ pub use sync::*;
 
 /// Returns the size limit of a request's body at this path.
 pub fn body_max_bytes(path: &str) -> usize {
-    if [path::RESOURCE_BATCH, path::CONFIG_BATCH].contains(&path) {
-        BATCH_BODY_MAX_BYTES
-    } else {
-        BODY_MAX_BYTES
+    match path {
+        path::RESOURCE_BATCH | path::CONFIG_BATCH => BATCH_BODY_MAX_BYTES,
+        path::ROLLOUT_CALLS => CALL_REPORT_MAX_BYTES,
+        _ => BODY_MAX_BYTES,
     }
 }
 
@@ -55,6 +55,7 @@ pub mod path {
     pub use crate::api::sync::paths::*;
     pub use crate::api::tls::paths::*;
     pub use crate::audit::paths::*;
+    pub use crate::calls::paths::*;
     pub use crate::certificate::paths::*;
     pub use crate::cluster::paths::*;
     pub use crate::feed::paths::*;
@@ -90,6 +91,8 @@ pub mod header {
     pub const GATEWAY: &str = "x-kenger-gateway";
     /// The kinds of [resources](crate::resource) that a subscriber follows, separated by commas.
     pub const RESOURCES: &str = "x-kenger-resources";
+    /// What a program [has done](crate::calls::ViewUse) with the feed of one namespace.
+    pub const VIEW: &str = "x-kenger-view";
     /// The start of the keys that a watch of the configuration needs, percent-encoded. A member may still send other keys.
     pub const PREFIX: &str = "x-kenger-prefix";
     /// The milliseconds after which a subscriber wants a comment on an idle stream. The response has the interval in

@@ -176,7 +176,7 @@ pub struct NamespaceRollouts {
     pub ns: NamespaceName,
     /// The last ten, the latest first. Only the first one can be active.
     pub rollouts: Vec<Rollout>,
-    /// The present figures of the active rollout, if gateways report them.
+    /// The present figures of the active rollout, if gateways or callers report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub now: Option<RolloutNow>,
 }
@@ -201,4 +201,7 @@ pub struct RolloutNow {
     pub reporting: u32,
     /// Gateways that have fallen silent or cannot report.
     pub silent: u32,
+    /// The requests in `evidence` that direct callers have reported.
+    #[serde(default)]
+    pub direct_calls: u64,
 }

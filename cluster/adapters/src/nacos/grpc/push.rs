@@ -24,6 +24,8 @@ const GATHER: Duration = Duration::from_millis(50);
 const QUIET: Duration = Duration::from_millis(40);
 /// A client that never pauses gets its pushes after this time.
 const HOLD_MAX: Duration = Duration::from_secs(1);
+/// Subscribers are noted as direct callers this often, well before the member forgets them.
+const NOTE_INTERVAL: Duration = Duration::from_secs(120);
 
 /// What a client has subscribed to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -211,9 +213,26 @@ impl Subscribers {
         };
         tokio::join!(
             push,
+            self.note_callers(&registry),
             self.collect(&registry, FeedFilter::all()),
             self.collect(&registry, FeedFilter::config())
         );
+    }
+
+    /// A subscriber keeps calling a service without another lookup.
+    async fn note_callers(&self, registry: &Registry) {
+        loop {
+            sleep(NOTE_INTERVAL).await;
+            let subscriptions: Vec<_> =
+                self.by_topic.lock().values().flat_map(HashMap::keys).cloned().collect();
+            let Some(view) = registry.view() else { continue };
+            for subscription in subscriptions {
+                if let Subscription::Service { service, .. } = &*subscription {
+                    service.called_namespaces(&view).for_each(|ns| registry.note_lookup(&ns));
+                    tokio::task::yield_now().await;
+                }
+            }
+        }
     }
 
     async fn push(

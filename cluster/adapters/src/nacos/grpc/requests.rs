@@ -262,6 +262,7 @@ impl Call<'_> {
         let before_ms = self.session.subscribers.clock.response_ms().await;
         if request.subscribe {
             self.session.subscribe(subscription)?;
+            service.called_namespaces(&view).for_each(|ns| self.principal.note_lookup(&ns));
         } else {
             self.session.unsubscribe(&subscription);
         }

@@ -14,14 +14,14 @@ use kenger_types::resource::KindName;
 use kenger_types::{ClusterId, ErrorCode, Revision};
 use percent_encoding::percent_decode;
 
-use crate::access::{Caller, reader};
+use crate::access::{Caller, reader, view};
 use crate::admission::rejection;
 use crate::api::Api;
 use crate::endpoint::{Description, Http, Reply};
 use crate::error::{self, HttpError};
 use crate::operations::{Authorized, role};
 use query::{ConfigWatchQuery, FeedSource, WatchQuery};
-use stream::{Condition, EventStream};
+use stream::{Condition, EventStream, Subscriber};
 
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 const FOLLOWED_CLUSTER: HeaderName = HeaderName::from_static(header::CLUSTER);
@@ -46,6 +46,10 @@ impl Reply for Feed {
         description.request_header::<String>(header::RESOURCES, "Kinds of resources, separated by commas.");
         description
             .request_header::<String>(header::PREFIX, "The start of configuration keys, percent-encoded.");
+        description.request_header::<String>(
+            header::VIEW,
+            "The use of one namespace's nodes: idle, picks, calls or none.",
+        );
         description.request_header::<u64>(header::KEEPALIVE_MS, "Asks for a comment after this idle time.");
         description
             .empty_response(error::documented::REDIRECT, "With `from=leader`: another member is the leader.");
@@ -112,10 +116,11 @@ async fn open(
     let after = if other_cluster.is_some() { foreign_cluster.map(|_| state.revision()) } else { after };
     let gateway =
         reader::gateway(&headers, &caller, &filter).map(|gateway| Reader { foreign_cluster, ..gateway });
+    let subscriber = Subscriber { gateway, direct_callers: view::callers(&headers, &caller, &filter) };
     let subscription = api.member().subscribe(after, filter);
     // Until the stream ends, it counts against the caller's limit, and its connection counts as in use.
     let held = (place, client.activity.in_use());
-    let stream = EventStream::new(&api, cluster_id, subscription, condition, (caller, gateway), held);
+    let stream = EventStream::new(&api, cluster_id, subscription, condition, (caller, subscriber), held);
     Ok(api.mark_stale(stale, stream.into_response(keepalive_ms)))
 }
 

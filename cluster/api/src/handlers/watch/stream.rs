@@ -13,10 +13,10 @@ use axum::body::Bytes;
 use axum::response::Response;
 use futures_util::{StreamExt, stream};
 use kenger_cluster::connections::InUse;
-use kenger_cluster::{FeedItem, Leadership, Reader, Subscription};
+use kenger_cluster::{CallerKind, FeedItem, Leadership, Reader, Subscription};
 use kenger_types::api::header;
 use kenger_types::feed::{BookmarkEvent, LeaderEvent};
-use kenger_types::{ClusterId, Revision};
+use kenger_types::{ClusterId, NamespaceName, Revision};
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
@@ -60,6 +60,12 @@ enum Phase {
     Ended,
 }
 
+/// What the member notes about a subscriber while its stream is open.
+pub(super) struct Subscriber {
+    pub(super) gateway: Option<Reader>,
+    pub(super) direct_callers: Vec<(NamespaceName, CallerKind)>,
+}
+
 pub(super) struct EventStream {
     api: Api,
     cluster_id: ClusterId,
@@ -76,8 +82,8 @@ pub(super) struct EventStream {
     /// Changes when gateways shall report at once.
     reports_wanted: Receiver<u64>,
     wants_report: bool,
-    /// The subscriber, if it is a gateway, and the time of the next note about it.
-    gateway: Option<Reader>,
+    subscriber: Subscriber,
+    /// The time of the next note about the subscriber.
     note_due: Instant,
     _held: (Reservation, InUse),
 }
@@ -89,7 +95,7 @@ impl EventStream {
         cluster_id: ClusterId,
         subscription: Subscription,
         condition: Condition,
-        (caller, gateway): (Caller, Option<Reader>),
+        (caller, subscriber): (Caller, Subscriber),
         held: (Reservation, InUse),
     ) -> Self {
         Self {
@@ -105,7 +111,7 @@ impl EventStream {
             caller: api.authenticator.watch(caller),
             reports_wanted: api.member().reports_wanted(),
             wants_report: false,
-            gateway,
+            subscriber,
             note_due: Instant::now(),
             _held: held,
         }
@@ -138,7 +144,7 @@ impl EventStream {
                 }
                 continue;
             }
-            let may_report = self.gateway.is_some() && self.phase != Phase::Begin;
+            let may_report = self.subscriber.gateway.is_some() && self.phase != Phase::Begin;
             tokio::select! {
                 biased;
                 reason = condition_lost(&self.api, &mut self.leadership, self.condition) => return Some(self.end(reason)),
@@ -230,14 +236,21 @@ impl EventStream {
         self.sent = revision;
         let now = Instant::now();
         self.bookmark_due = now + BOOKMARK_INTERVAL;
-        if let Some(gateway) = &self.gateway
-            && now >= self.note_due
-        {
+        if now >= self.note_due {
             self.note_due = now + BOOKMARK_INTERVAL;
+            self.note_subscriber(revision);
+        }
+        event
+    }
+
+    fn note_subscriber(&self, revision: Revision) {
+        if let Some(gateway) = &self.subscriber.gateway {
             let revision = if gateway.foreign_cluster.is_some() { Revision(0) } else { revision };
             self.api.member().note_reader(Reader { revision, ..gateway.clone() });
         }
-        event
+        for (ns, kind) in &self.subscriber.direct_callers {
+            self.api.member().note_caller(ns, *kind);
+        }
     }
 
     /// Returns the last event of the stream.

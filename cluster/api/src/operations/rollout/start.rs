@@ -103,13 +103,15 @@ async fn propose_start(
     }
 
     let mut gateways = Vec::new();
+    let mut callers = Vec::new();
     if plan.needs_gateways() {
         api.member().refresh_gateways().await?;
         gateways = api.member().gateways().await?;
+        callers = api.member().callers(&plan.namespaces()).await;
     }
 
     let command = plan
-        .into_command(&gateways, caller.name())
+        .into_command(&gateways, &callers, caller.name())
         .map_err(|reason| HttpError::coded(ErrorCode::Conflict, reason))?;
     Ok(propose(api, caller, command).await)
 }

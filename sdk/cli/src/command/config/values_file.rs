@@ -32,7 +32,9 @@ pub(super) async fn keep(
     output: Output,
 ) -> Result<(), CommandError> {
     // Otherwise, a mistake would show only at the next change.
-    prepare(path).and_then(|_| check_replaceable(path, &options.config_prefix)).map_err(|error| cannot_write(path, &error))?;
+    prepare(path)
+        .and_then(|_| check_replaceable(path, &options.config_prefix))
+        .map_err(|error| cannot_write(path, &error))?;
 
     let changed = Notify::new();
     tokio::select! {
@@ -136,11 +138,13 @@ fn prepare(path: &Path) -> io::Result<AtomicFile> {
 fn check_replaceable(path: &Path, prefix: &str) -> io::Result<()> {
     let Ok(file) = fs::File::open(path) else { return Ok(()) };
     let objects = serde_json::Deserializer::from_reader(BufReader::new(file));
-    let has_only_values = objects.into_iter::<BTreeMap<String, IgnoredAny>>().all(|object| {
-        object.is_ok_and(|object| object.keys().all(|key| key.starts_with(prefix)))
-    });
+    let has_only_values = objects
+        .into_iter::<BTreeMap<String, IgnoredAny>>()
+        .all(|object| object.is_ok_and(|object| object.keys().all(|key| key.starts_with(prefix))));
     has_only_values.then_some(()).ok_or_else(|| {
-        io::Error::other(format!("it has other content than the keys {prefix}* as JSON; empty it, or name another file"))
+        io::Error::other(format!(
+            "it has other content than the keys {prefix}* as JSON; empty it, or name another file"
+        ))
     })
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kenger_sdk::Client;
 use kenger_types::api::{RolloutDetails, RolloutRequest};
+use kenger_types::gateway::GatewayStatus;
 use kenger_types::policy::Policy;
 use kenger_types::rollout::{Replacement, Rollout};
 use kenger_types::rollout_options::RolloutOptions;
@@ -148,16 +149,17 @@ async fn plan(
     for service in release(client, &body.ns, false).await? {
         let Some(Rollout { from, to, id, .. }) = service.rollouts.first() else { continue };
         let ns = &service.ns;
-        let rate = requests_per_second(&gateways, ns);
-        let _ = writeln!(
-            text,
-            "{ns}: {} to {}, rollout {id}; {} requests/s now",
-            from.label(),
-            to.label(),
-            rate_text(rate)
-        );
+        let _ = write!(text, "{ns}: {} to {}, rollout {id}; ", from.label(), to.label());
 
-        traffic.requests_per_second = traffic.requests_per_second.min(rate);
+        let has_gateway =
+            gateways.iter().any(|it| it.status == GatewayStatus::Reporting && it.namespaces.contains_key(ns));
+        if has_gateway || rollout.settings.manual {
+            let rate = requests_per_second(&gateways, ns);
+            let _ = writeln!(text, "{} requests/s now", rate_text(rate));
+            traffic.requests_per_second = traffic.requests_per_second.min(rate);
+        } else {
+            text += "judged by direct calls, so the steps take longer if there are few\n";
+        }
     }
     Ok(text + "\n" + &describe_steps(&rollout.steps, &rollout.settings, traffic))
 }

@@ -113,11 +113,18 @@ fn stats(services: &[Service]) -> String {
         }
 
         let about = if services.len() == 1 { String::new() } else { format!(" on {}", service.ns) };
+        if let Some(calls) = now.map(|now| now.direct_calls).filter(|calls| *calls > 0) {
+            let requests = canary.requests + stable.requests;
+            let _ = writeln!(
+                verdicts,
+                "direct calls{about}: {calls} of these {requests} requests were reported by callers"
+            );
+        }
         if let Some(verdict) = verdict(rollout, &service.extension) {
             let _ = writeln!(verdicts, "verdict{about}: {verdict}");
         }
         verdicts += &path_lines(&format!("changed{about}"), &service.extension.changed_paths);
-        if !service.extension.options.diverted.is_empty() {
+        if !service.extension.options.diverted.is_empty() && now.is_none_or(|now| now.reporting > 0) {
             let _ = writeln!(verdicts, "meanwhile, visitors{about} return to {}", rollout.from.label());
         }
         verdicts += &path_lines(&format!("accepted{about}"), &service.extension.options.accepted);

@@ -59,7 +59,7 @@ impl Analysis {
         reports: impl IntoIterator<Item = (ProcessId, StepReport)>,
     ) {
         self.follow(rollout);
-        let is_first = self.ledger.is_empty();
+        let is_first = !self.ledger.has_gateways();
         self.ledger.record(reports.into_iter().filter(|(_, report)| is_current(report, rollout)).collect());
         if self.ledger.accept(&options.accepted) {
             self.suspicions.retain(|signal, _| signal.is_server_failure());

@@ -23,11 +23,14 @@ pub(crate) fn explain(analysis: &Analysis, lack: &Lack, seen: &Observation<'_>) 
     let (reason, detail) = match lack {
         Lack::Successes { counted, needed } => {
             let mut reason = reason::few_successes(to, *needed);
-            if seen.options.checks.is_empty() {
+            if !analysis.ledger.has_gateways() {
+                reason = reason::skip_small_steps(reason);
+            } else if seen.options.checks.is_empty() {
                 reason = reason::add_check(reason);
             }
             return (reason, reason::needs_more_successes(summary, needed - counted));
         }
+        Lack::Outcomes => (reason::unreported_calls(seen.name), summary),
         Lack::Clients => (reason::few_clients(to), summary),
         Lack::Confidence => (reason::low_confidence(to, from), summary),
         Lack::Responses => (reason::many_in_flight(to), summary),

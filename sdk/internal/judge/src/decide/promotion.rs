@@ -59,6 +59,8 @@ pub(crate) enum Lack {
     Successes { counted: u64, needed: u64 },
     /// Requests keep coming, but from sticky clients of the stable version.
     Clients,
+    /// Only checks are seen, although direct callers use the service.
+    Outcomes,
     /// The confidence bound is still too high.
     Confidence,
     /// Too many requests are in flight.
@@ -118,6 +120,11 @@ pub(crate) fn lack(ledger: &Ledger, seen: &Observation<'_>) -> Option<Lack> {
     }
     if rollout.step == 0 {
         return test.checks().filter(|_| has_checks);
+    }
+
+    let is_waived = rollout.settings.quiet_ok || rollout.settings.manual || !options.queries.is_empty();
+    if seen.reports.has_unreported_calls && !ledger.has_clients() && !is_waived {
+        return Some(Lack::Outcomes);
     }
 
     match test.traffic() {

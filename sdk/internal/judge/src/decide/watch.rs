@@ -1,10 +1,11 @@
 //! Combines the two tests with time, health and capacity into a finding about one service. Uses no clock: the leader looks once
-//! a second, and the gateways report the age of the step.
+//! a second, and the reports have the age of the step.
 
 use std::collections::BTreeSet;
 
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_types::api::RolloutNow;
+use kenger_types::outcome::Counter;
 use kenger_types::reason::{self, Reason, code};
 use kenger_types::rollout::RolloutState;
 use kenger_types::step_report::{StepReport, VersionHealth};
@@ -17,6 +18,7 @@ use super::restarts::Restarts;
 use super::withdrawal::Withdrawal;
 use crate::compare::analysis::Analysis;
 use crate::compare::verdict::reported;
+use crate::measure::calls::CALLERS;
 use crate::measure::cohort::INDEPENDENT;
 use crate::measure::ledger::Account;
 use crate::measure::observation::{Observation, OnlineNode};
@@ -55,15 +57,17 @@ pub struct Assessment {
 pub struct Watch {
     rollout: Option<Revision>,
     analysis: Analysis,
-    /// Consecutive looks without a report.
+    /// Consecutive looks without a report of a gateway.
     unreported: u32,
+    /// Consecutive looks without the reports that a step needs: those of gateways, or if none has ever reported, those of callers.
+    unmeasured: u32,
     /// Looks at which only the stable version could serve, less later ones at which both could, so that a crash loop adds up.
     down: u32,
     /// Looks that are not in `down` because the canary may have been starting, since it could last serve.
     starting: u32,
     /// Looks at which the canary was healthy.
     up: u32,
-    /// Those of them at which it had all requests, and gateways reported.
+    /// Those of them at which it had all requests, and these were measured.
     full_load: u32,
     /// Looks at which neither the registry nor a gateway had a node of the stable version, since one of them last had.
     stable_gone: u32,
@@ -90,7 +94,13 @@ impl Watch {
 
         let steps = seen.take_steps();
         self.track_health(&seen, &steps);
-        self.analysis.observe(seen.rollout, seen.options, steps);
+
+        let calls = seen.reports.calls.take();
+        let cohorts = calls.iter().flat_map(|calls| &calls.cohorts);
+        let direct_calls =
+            cohorts.map(|it| it.canary.get(Counter::Requests) + it.stable.get(Counter::Requests)).sum();
+        let reports = steps.into_iter().chain(calls.map(|calls| (CALLERS, calls)));
+        self.analysis.observe(seen.rollout, seen.options, reports);
 
         let mut changed_paths = BTreeSet::new();
         let (finding, verdict) = self.find(&seen, &mut changed_paths);
@@ -115,6 +125,7 @@ impl Watch {
             step_seconds: self.analysis.ledger.seconds,
             reporting: seen.reports.reporting,
             silent: seen.reports.silent + seen.reports.unable,
+            direct_calls,
         };
         Assessment {
             now,
@@ -137,6 +148,8 @@ impl Watch {
         self.canary_problem = problem(|report| &report.canary_health);
         self.stable_problem = problem(|report| &report.stable_health);
         self.unreported = if steps.is_empty() { self.unreported + 1 } else { 0 };
+        let relies_on_callers = seen.reports.calls.is_some() && !self.analysis.ledger.has_gateways();
+        self.unmeasured = if steps.is_empty() && !relies_on_callers { self.unmeasured + 1 } else { 0 };
         self.has_had_nodes |= seen.rollout.step > 0 || !seen.canary.is_empty();
         self.unregistered += u32::from(!self.has_had_nodes);
         if !steps.is_empty() {
@@ -157,7 +170,7 @@ impl Watch {
         };
         self.up += u32::from(!is_down);
         self.full_load = match seen.rollout.share == Share::ALL && !self.analysis.is_outage {
-            true => self.full_load + u32::from(!is_down && !steps.is_empty()),
+            true => self.full_load + u32::from(!is_down && self.unmeasured == 0),
             false => 0,
         };
 
@@ -253,7 +266,7 @@ impl Watch {
             Finding::Complete { .. } | Finding::NeedsAllClients if !is_manual => {
                 match capacity_shortage(seen) {
                     Some(shortage) => return (Finding::Obstacle(shortage.clone()), shortage),
-                    None if seen.reports.silent > 0 || self.unreported > 0 || self.down > 0 => {
+                    None if seen.reports.silent > 0 || self.unmeasured > 0 || self.down > 0 => {
                         Finding::Incomplete
                     }
                     None => finding,
@@ -326,7 +339,7 @@ impl Watch {
         if rollout.settings.manual {
             return None;
         }
-        if self.unreported > GRACE_SECONDS {
+        if self.unmeasured > GRACE_SECONDS {
             return Some(reason::no_metrics(name));
         }
         if self.analysis.is_outage {

@@ -9,6 +9,7 @@ use kenger_types::step_report::{OutcomeDetail, PageReport, PageState, PathCounts
 use kenger_types::{ProcessId, Share};
 
 use super::burst::BurstDetector;
+use super::calls::CALLERS;
 use super::cohort::{COHORTS, INDEPENDENT};
 use super::meter::SAMPLE_REQUESTS;
 use super::rate::Rate;
@@ -202,8 +203,15 @@ impl Ledger {
         self.restart_window();
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.reports.is_empty()
+    pub(crate) fn has_gateways(&self) -> bool {
+        self.reports.keys().any(|process| *process != CALLERS)
+    }
+
+    /// Returns whether any request of a client or a caller has succeeded in the rollout.
+    pub(crate) fn has_clients(&self) -> bool {
+        let mut counts =
+            self.cohorts.values().flat_map(|it| [&it.reported.canary, &it.reported.stable, &it.baseline]);
+        counts.any(|counts| successes(counts) > 0.0)
     }
 
     /// Continues a step that another leader began. The sums of paths mix all steps, and those of cohorts may include an outage, or
@@ -258,7 +266,7 @@ impl Ledger {
 
         let checking = reports.iter().filter(|(_, report)| !report.checks.is_empty());
         self.unvisited = checking.map(|(_, report)| report.unvisited).max().unwrap_or(0);
-        if !reports.is_empty() {
+        if reports.iter().any(|(process, _)| *process != CALLERS) {
             let pages =
                 reports.iter().flat_map(|(_, report)| report.pages.iter().take(StepReport::PATHS_MAX));
             self.pages = pages.cloned().collect();

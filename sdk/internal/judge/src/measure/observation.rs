@@ -15,10 +15,15 @@ pub struct OnlineNode {
     pub weight: u64,
 }
 
-/// The recent reports of all gateways about the rollout of a namespace.
+/// The recent reports about the rollout of a namespace.
 #[derive(Debug, Default)]
 pub struct StepReports {
+    /// Those of gateways.
     pub steps: Vec<(ProcessId, StepReport)>,
+    /// The sum of all direct callers, if any can report. It says nothing about the health of nodes.
+    pub calls: Option<StepReport>,
+    /// Some direct callers report nothing.
+    pub has_unreported_calls: bool,
     /// The number of gateways that find a node unhealthy.
     pub unhealthy: BTreeMap<NodeId, u32>,
     /// Gateways that have reported in the last seconds.

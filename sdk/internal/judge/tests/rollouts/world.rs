@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use kenger_judge::{
-    Arm, Attempt, Client, Decision, Meter, Observation, OnlineNode, StepReports, Watch, decide,
+    Arm, Attempt, CallLedger, Client, Decision, Meter, Observation, OnlineNode, StepReports, Watch, decide,
 };
 use kenger_types::outcome::Outcome;
 use kenger_types::rollout::{Evidence, Rollout, RolloutSettings, RolloutState};
@@ -67,6 +67,8 @@ pub(crate) struct World<T> {
     label: String,
     pub(crate) random: Rng,
     pub(crate) gateways: Vec<Meter>,
+    /// Present if direct callers can report.
+    pub(crate) calls: Option<CallLedger>,
     in_flight: Vec<InFlight>,
     pub(crate) next_check: f64,
 }
@@ -119,6 +121,7 @@ impl<T: Traffic> World<T> {
             step_began: 0,
             label,
             random,
+            calls: None,
             in_flight: Vec::new(),
             next_check: 0.0,
         }
@@ -158,7 +161,7 @@ impl<T: Traffic> World<T> {
     pub(crate) fn route(&mut self, rank: Option<u16>) -> (Arm, Client) {
         let drawn = rank.unwrap_or_else(|| self.random.u16(..10_000));
         let is_canary = drawn < self.rollout.share.get() && self.canary_nodes > 0;
-        if is_canary && !self.options.diverted.is_empty() {
+        if is_canary && !self.options.diverted.is_empty() && !self.gateways.is_empty() {
             return (Arm::Stable, Client::Withdrawn);
         }
         (if is_canary { Arm::Canary } else { Arm::Stable }, rank.map_or(Client::Independent, Client::Sticky))
@@ -210,7 +213,8 @@ impl<T: Traffic> World<T> {
     }
 
     fn look(&mut self) -> Option<Decision> {
-        let mut reports = StepReports { reporting: 2, ..StepReports::default() };
+        let mut reports = StepReports { reporting: self.gateways.len() as u32, ..StepReports::default() };
+        reports.calls = self.calls.as_mut().map(|calls| calls.look(&self.rollout));
         reports.unhealthy = self.unhealthy.iter().map(|node| (NodeId(*node), 2)).collect();
         let canary = 0..self.canary_nodes;
         let stable = FIRST_STABLE_NODE..FIRST_STABLE_NODE + self.stable_nodes;

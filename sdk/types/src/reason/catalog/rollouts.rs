@@ -33,6 +33,15 @@ reasons! {
     add_check(reason: Reason)
         "{reason}; with little traffic, start the rollout with `--check PATH`",
         "{reason}；流量较少时，请在发布时加上 `--check PATH`";
+    skip_small_steps(reason: Reason)
+        "{reason}; with few calls, start the rollout with `--steps 25,100`",
+        "{reason}；调用较少时，请在发布时加上 `--steps 25,100`";
+    unreported_calls(ns: Text)
+        "{ns} has direct callers that report no outcomes, and no gateway sees client requests, so nothing shows that their calls \
+         work; make the calls with the SDK's `session()` or `call()` and a `register` token, add a `--query`, end each step with \
+         `kengerctl rollout promote {ns}`, or start the rollout with `--quiet-ok`",
+        "{ns} 有不上报结果的直连调用方，且网关没有看到客户端请求，无法证明这些调用正常；请改用 SDK 的 `session()` 或 `call()` \
+         并使用 `register` 令牌，或添加 `--query`，或用 `kengerctl rollout promote {ns}` 逐阶段推进，或在发布时加上 `--quiet-ok`";
     few_clients(to: Text) "hardly any client uses {to}", "几乎没有客户端使用 {to}";
     low_confidence(to: Text, from: Text)
         "more requests are needed to show that {to} is not worse than {from}",
@@ -143,6 +152,9 @@ reasons! {
     )
         "{requests}; {to}: {good} of {total} checks succeeded; {from}: {stable_good} of {stable_total}",
         "{requests}；{to}：{good}/{total} 次检查成功；{from}：{stable_good}/{stable_total}";
+    with_direct_calls(verdict: Reason, count: Number)
+        "{verdict}; direct callers reported {count} calls in this step",
+        "{verdict}；直连调用方在本阶段上报了 {count} 次调用";
     needs_more_successes(progress: Reason, count: Number)
         "{progress}; this step needs {count} more successful responses",
         "{progress}；本阶段还需要 {count} 个成功响应";

@@ -55,7 +55,8 @@ fn dotenv(text: &str, prefix: &KeyPrefix, stored: &Stored, output: Output) -> Pa
     for Assignment { name, value, is_literal } in lines.values() {
         let refers_to = |rest: &str| {
             let other = rest.split(|char: char| !char.is_ascii_alphanumeric() && char != '_').next();
-            rest.starts_with('{') || other.is_some_and(|other| lines.contains_key(other) || env::var_os(other).is_some())
+            rest.starts_with('{')
+                || other.is_some_and(|other| lines.contains_key(other) || env::var_os(other).is_some())
         };
         if !is_literal && value.split('$').skip(1).any(refers_to) {
             output.remark(&format!("warning: $… in the value of {name} is not substituted"));

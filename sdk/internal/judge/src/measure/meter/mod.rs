@@ -29,7 +29,7 @@ use crate::{Arm, EXAMPLES_MAX, add_example};
 /// Further workers share their counters. A shard takes 60 kB per step.
 const SHARDS_MAX: usize = 8;
 /// A request with a new pattern is counted by path before its response if it takes this long, so that a hanging one is seen.
-const HANGING: Duration = Duration::from_secs(1);
+pub(super) const HANGING: Duration = Duration::from_secs(1);
 /// Counts the requests without a pattern in the table: those of scanners, and all for which there is no room.
 pub(crate) const OTHER_PATHS: &str = "ANY /**";
 

@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 
 use super::cell::Cell;
 use super::pattern::Pattern;
-use crate::{Arm, EXAMPLES_MAX, add_example};
+use crate::measure::add_detail;
+use crate::{Arm, EXAMPLES_MAX};
 
 /// At most half of the slots are used, so that linear probing ends soon.
 const SLOTS: usize = 2 * StepReport::PATHS_MAX;
@@ -55,18 +56,9 @@ impl PathEntry {
         fault: Option<&Reason>,
     ) {
         let Some(mut details) = self.details.try_lock() else { return };
-        let index = details.iter().position(|detail| detail.outcome == outcome).unwrap_or_else(|| {
-            details.push(OutcomeDetail::new(outcome));
-            details.len() - 1
-        });
-
-        let detail = &mut details[index];
-        add_example(&mut detail.cohorts, cohort);
+        let detail = add_detail(&mut details, outcome, status, cohort);
         if detail.fault.is_none() {
             detail.fault = fault.cloned();
-        }
-        if let Some(status) = status {
-            add_example(&mut detail.statuses, status);
         }
         if detail.nodes.len() < EXAMPLES_MAX && detail.nodes.iter().all(|known| known != node) {
             detail.nodes.push(node.to_owned());

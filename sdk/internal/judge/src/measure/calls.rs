@@ -1,0 +1,182 @@
+//! Sums the reports of a rollout's direct callers into one report, like that of a gateway. Reads no clock.
+
+use std::collections::BTreeMap;
+
+use kenger_types::calls::{CallGroup, CallReport, Method};
+use kenger_types::outcome::{Counter, Counts, LATENCY_BOUNDS, Outcome};
+use kenger_types::rollout::Rollout;
+use kenger_types::step_report::{CohortCounts, PathCounts, StepReport};
+use kenger_types::{ProcessId, Revision};
+use serde::{Deserialize, Serialize};
+
+use super::add_detail;
+use super::cohort::INDEPENDENT;
+use super::meter::HANGING;
+use crate::{Arm, add_example};
+
+/// Stands for all callers among the processes of gateways.
+pub(crate) const CALLERS: ProcessId = ProcessId(u128::MAX);
+/// The reports of further processes are dropped.
+const PROCESSES_MAX: usize = 20_000;
+/// A process with calls in flight reports each second, except during an election. After this time, it has probably ended.
+const SILENT_SECONDS: u32 = 8;
+/// A process is remembered for this long after its last report, so that a retry counts once.
+const REMEMBERED_SECONDS: u32 = 30;
+
+/// The direct calls of one rollout. The leader sends it to the other members, so that the evidence outlasts a failover.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct CallLedger {
+    rollout: Revision,
+    step: u8,
+    /// The number of looks in that step.
+    seconds: u32,
+    ended: Sums,
+    processes: BTreeMap<ProcessId, Process>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Process {
+    seq: u64,
+    /// The number of looks since its last report.
+    silence: u32,
+    in_flight: Vec<CallGroup>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+struct Sums {
+    /// By the step in which the calls began, and by [`Arm`].
+    steps: BTreeMap<u8, [Counts; 2]>,
+    methods: BTreeMap<Method, PathCounts>,
+}
+
+impl CallLedger {
+    pub fn new(rollout: &Rollout) -> Self {
+        Self {
+            rollout: rollout.id,
+            step: rollout.step,
+            seconds: 0,
+            ended: Sums::default(),
+            processes: BTreeMap::new(),
+        }
+    }
+
+    pub fn is_about(&self, rollout: &Rollout) -> bool {
+        self.rollout == rollout.id
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.ended.steps.is_empty() && self.processes.is_empty()
+    }
+
+    /// Ignores a report that is repeated, overtaken, or about another rollout.
+    pub fn record(&mut self, rollout: &Rollout, report: &CallReport) {
+        let is_new = match self.processes.get(&report.process) {
+            Some(known) => report.seq > known.seq,
+            None => self.processes.len() < PROCESSES_MAX,
+        };
+        if !is_new || report.rollout != self.rollout {
+            return;
+        }
+
+        let mut in_flight = Vec::new();
+        for group in report.calls.iter().filter(|group| group.step <= rollout.step) {
+            match group.outcome {
+                Some(_) => self.ended.add(group),
+                None => in_flight.push(*group),
+            }
+        }
+        self.processes.insert(report.process, Process { seq: report.seq, silence: 0, in_flight });
+    }
+
+    /// Returns all calls so far. Must be called once a second.
+    pub fn look(&mut self, rollout: &Rollout) -> StepReport {
+        let is_same_step = std::mem::replace(&mut self.step, rollout.step) == rollout.step;
+        self.seconds = if is_same_step { self.seconds.saturating_add(1) } else { 1 };
+        self.age_processes();
+
+        let mut sums = self.ended.clone();
+        self.processes.values().flat_map(|process| &process.in_flight).for_each(|group| sums.add(group));
+
+        let mut report = StepReport::new(self.rollout, self.step, self.seconds);
+        report.cohorts.extend(sums.cohort(self.step));
+        report.paths = sums.methods.into_values().collect();
+        report
+    }
+
+    /// A server kills a worker whose call hangs, so such a call remains as abandoned. A younger one has probably just ended unreported.
+    fn age_processes(&mut self) {
+        let hanging = CallGroup::latency_of(HANGING);
+        self.processes.retain(|_, process| {
+            process.silence += 1;
+            if process.silence > SILENT_SECONDS {
+                for group in process.in_flight.drain(..).filter(|group| group.latency >= hanging) {
+                    let outcome =
+                        if group.status.is_some() { Outcome::Interrupted } else { Outcome::Abandoned };
+                    self.ended.add(&CallGroup { outcome: Some(outcome), ..group });
+                }
+            }
+            process.silence <= REMEMBERED_SECONDS
+        });
+    }
+}
+
+impl Sums {
+    fn add(&mut self, group: &CallGroup) {
+        let counts = counts(group);
+        self.steps.entry(group.step).or_default()[group.version as usize].add(&counts);
+
+        let path = self.methods.entry(group.method).or_insert_with(|| {
+            let mut path = PathCounts::default();
+            path.pattern = format!("{} (direct calls)", group.method.as_str());
+            path
+        });
+        let (sum, statuses) = match group.version {
+            Arm::Canary => (&mut path.canary, &mut path.canary_statuses),
+            Arm::Stable => (&mut path.stable, &mut path.stable_statuses),
+        };
+        sum.add(&counts);
+        group.status.into_iter().for_each(|status| add_example(statuses, status));
+
+        if let Some(outcome) =
+            group.outcome.filter(|it| *it != Outcome::Success && group.version == Arm::Canary)
+        {
+            add_detail(&mut path.details, outcome, group.status, INDEPENDENT as u8);
+        }
+    }
+
+    /// Each call gets its version at random, so all are in one cohort.
+    fn cohort(&self, step: u8) -> Option<CohortCounts> {
+        let mut cohort = CohortCounts::default();
+        cohort.cohort = INDEPENDENT as u8;
+        [cohort.canary, cohort.stable] = self.steps.get(&step).cloned().unwrap_or_default();
+        for (_, [canary, stable]) in self.steps.range(..step) {
+            cohort.baseline.add(stable);
+            cohort.baseline_of += canary.get(Counter::Requests) + stable.get(Counter::Requests);
+        }
+        (!self.steps.is_empty()).then_some(cohort)
+    }
+}
+
+/// Counts as the meter of a gateway would.
+fn counts(group: &CallGroup) -> Counts {
+    use Outcome::{Abandoned, ClientError, NoResponse, ServerError};
+
+    let mut counts = Counts::ZERO;
+    let mut count = |counter| counts.increase(counter, group.count.into());
+    count(Counter::Requests);
+    if let Some(outcome) = group.outcome {
+        count(Counter::Ended(outcome));
+    }
+    // A long response counts from its head on. Otherwise, a version whose share has just grown would show mostly its quick errors.
+    let is_accepted = match group.outcome {
+        None => group.status.is_some_and(|status| status < 400),
+        Some(outcome) => !matches!(outcome, ClientError | ServerError | NoResponse | Abandoned),
+    };
+    if is_accepted {
+        count(Counter::Accepted);
+    }
+    if !matches!(group.outcome, Some(ClientError | ServerError)) {
+        (0..group.latency.min(LATENCY_BOUNDS)).map(Counter::SlowerThan).for_each(count);
+    }
+    counts
+}

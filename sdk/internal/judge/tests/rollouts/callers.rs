@@ -1,0 +1,269 @@
+//! Rollouts that are judged by the reports of direct callers, in place of a gateway or beside one.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+use kenger_judge::{Arm, CallLedger, Watch};
+use kenger_types::calls::{CallGroup, CallReport, Method};
+use kenger_types::outcome::Outcome;
+use kenger_types::rollout::RolloutState::{Blocked, Done, RolledBack};
+use kenger_types::rollout::Steps;
+use kenger_types::{ProcessId, Share};
+
+use crate::goals::{quantiles, setting};
+use crate::workload::{self, Clients, Defect, Service, Workload};
+use crate::world::{Response, Traffic, World};
+
+const HOUR: u32 = 3_600;
+const SERVICES: [Service; 5] =
+    [Service::Fast, Service::Slow, Service::Bimodal, Service::Streaming, Service::Flaky];
+
+struct Callers {
+    workload: Workload,
+    processes: Vec<Process>,
+    /// Replaces the response to a call of the process with this number.
+    fault: fn(usize, Arm, Method) -> Option<u16>,
+    /// The fraction of the reports that get lost, and of those that arrive twice.
+    unreliability: f64,
+    /// The calls that the canary has failed.
+    failures: u32,
+}
+
+struct Process {
+    id: ProcessId,
+    seq: u64,
+    /// When in each second it reports.
+    phase: f64,
+    /// With the time at which each began.
+    unreported: Vec<(CallGroup, f64, Response)>,
+}
+
+fn world(rate: u32, processes: usize, service: Service, defect: Defect, seed: u64) -> World<Callers> {
+    let mut random = Rng::with_seed(seed);
+    let process =
+        |id| Process { id: ProcessId(id as u128), seq: 0, phase: random.f64(), unreported: Vec::new() };
+    let callers = Callers {
+        processes: (0..processes).map(process).collect(),
+        workload: Workload::new(Clients::Random, service, defect, &mut random),
+        fault: |_, _, _| None,
+        unreliability: 0.0,
+        failures: 0,
+    };
+
+    let label = format!("seed {seed}, {rate}/s from {processes} processes, {service:?}, {defect:?}");
+    let mut world = World::start(callers, rate.into(), label, random);
+    world.rollout.steps = Steps::default();
+    world.gateways.clear();
+    world.calls = Some(CallLedger::new(&world.rollout));
+    world
+}
+
+impl Traffic for Callers {
+    fn send(world: &mut World<Self>) {
+        let mut time = f64::from(world.now);
+        while let Some(arrival) = world.next_arrival(time) {
+            time = arrival;
+            call(world, time);
+        }
+
+        let World { workload, rollout, calls, random, now, .. } = world;
+        for process in &mut workload.processes {
+            let groups = process.take(f64::from(*now) + process.phase);
+            if groups.is_empty() {
+                continue;
+            }
+
+            process.seq += 1;
+            let ns = "web".parse().unwrap();
+            let report =
+                CallReport { ns, rollout: rollout.id, process: process.id, seq: process.seq, calls: groups };
+            let deliveries = if random.f64() < 2.0 * workload.unreliability { 2 * random.u8(..2) } else { 1 };
+            (0..deliveries).for_each(|_| calls.as_mut().unwrap().record(rollout, &report));
+        }
+    }
+
+    fn is_sticky(&self) -> bool {
+        false
+    }
+}
+
+fn call(world: &mut World<Callers>, began: f64) {
+    let (version, _) = world.route(None);
+    let World { workload: callers, rollout, random, .. } = world;
+    let number = random.usize(..callers.processes.len());
+    let mut request = callers.workload.request(random);
+    let method = if random.f64() < 0.05 { Method::Post } else { Method::Get };
+    request.forced_status = (callers.fault)(number, version, method);
+
+    let response = callers.workload.respond(&request, version, rollout.is_last_step(), random);
+    callers.failures += u32::from(version == Arm::Canary && response.outcome == Outcome::ServerError);
+    let group =
+        CallGroup { step: rollout.step, version, method, outcome: None, status: None, latency: 0, count: 1 };
+    callers.processes[number].unreported.push((group, began, response));
+}
+
+impl Process {
+    fn take(&mut self, now: f64) -> Vec<CallGroup> {
+        let mut groups = Vec::new();
+        self.unreported.retain(|(group, began, response)| {
+            let duration = response.latency + response.body;
+            let has_ended = began + duration <= now;
+            if *began <= now {
+                let latency = CallGroup::latency_of(Duration::from_secs_f64(duration.min(now - began)));
+                let outcome = has_ended.then_some(response.outcome);
+                groups.push(CallGroup {
+                    outcome,
+                    status: response.status.filter(|_| began + response.latency <= now),
+                    latency,
+                    ..*group
+                });
+            }
+            !has_ended
+        });
+        groups
+    }
+}
+
+fn seeds(count: u64) -> impl Iterator<Item = u64> {
+    let first = setting("KENGER_ROLLOUTS_SEED", 0);
+    first..first + setting("KENGER_ROLLOUTS", count)
+}
+
+/// Every other rollout has a leader change.
+fn finish(world: &mut World<Callers>, seed: u64) {
+    if seed % 2 == 1 {
+        world.run(Rng::with_seed(!seed).u32(..900));
+        world.watch = Watch::default();
+    }
+    world.run(2 * HOUR);
+}
+
+#[test]
+fn a_canary_that_fails_every_call_is_rolled_back_soon() {
+    for (rate, processes) in [(10, 1), (10, 50), (500, 50)] {
+        let run = |seed| {
+            let mut world = world(rate, processes, Service::Fast, Defect::Always(500), seed);
+            world.rollout.steps = "25,100".parse().unwrap();
+            assert_eq!(world.run(60), RolledBack, "{world}");
+            (world.workload.failures, world.now - world.exposed_at)
+        };
+        let runs = Vec::from_iter(seeds(100).map(run));
+        let failures = || runs.iter().map(|(failures, _)| *failures);
+        let seconds = runs.iter().map(|(_, seconds)| *seconds).max().unwrap();
+
+        let [median, high] = quantiles(failures());
+        let most = failures().max().unwrap();
+        println!(
+            "{rate}/s from {processes}: {median} failures (median), {high} (95%), at most {most}, in {seconds}s"
+        );
+        assert!(if rate == 10 { most <= 30 } else { seconds <= 8 });
+    }
+}
+
+#[test]
+fn a_canary_that_hangs_or_fails_a_rare_method_is_not_released() {
+    for seed in seeds(24) {
+        let rate = [10, 100][seed as usize / 2 % 2];
+        let defect = [Defect::None, Defect::Hang, Defect::Status(500)][seed as usize % 3];
+        let mut world = world(rate, 10, Service::Fast, defect, seed);
+        if defect == Defect::None {
+            world.workload.fault =
+                |_, arm, method| (arm == Arm::Canary && method == Method::Post).then_some(500);
+        }
+        finish(&mut world, seed);
+        assert_eq!(world.rollout.state, RolledBack, "{world}");
+    }
+}
+
+#[test]
+#[ignore = "slow; see `cargo xtask test NAME`"]
+fn no_good_release_is_rolled_back() {
+    let mut unfinished = Vec::new();
+    for seed in seeds(40) {
+        let index = seed as usize;
+        let [rate, processes] = [[2, 1], [10, 50], [10, 10], [100, 10]][index / 2 % 4];
+        let mut world = world(rate as u32, processes, SERVICES[index % SERVICES.len()], Defect::None, seed);
+        world.workload.unreliability = [0.0, 0.0, 0.05][index % 3];
+        if processes == 10 {
+            world.workload.fault = |process, _, _| (process == 0).then_some(500);
+        }
+        finish(&mut world, seed);
+        unfinished.extend((world.rollout.state != Done).then(|| world.to_string()));
+    }
+    assert!(unfinished.is_empty(), "{unfinished:#?}");
+}
+
+fn hanging_report(world: &World<Callers>, seq: u64, seconds: u64) -> CallReport {
+    let latency = CallGroup::latency_of(Duration::from_secs(seconds));
+    let call = CallGroup {
+        step: 0,
+        version: Arm::Canary,
+        method: Method::Get,
+        outcome: None,
+        status: None,
+        latency,
+        count: 1,
+    };
+    let calls = vec![call, CallGroup { outcome: Some(Outcome::Success), ..call }];
+    CallReport {
+        ns: "web".parse().unwrap(),
+        rollout: world.rollout.id,
+        process: ProcessId(seconds.into()),
+        seq,
+        calls,
+    }
+}
+
+#[test]
+fn a_report_counts_once_and_only_a_hanging_call_outlasts_its_process() {
+    use kenger_types::outcome::Counter::{Ended, Requests};
+
+    let world = world(0, 1, Service::Fast, Defect::None, 0);
+    let mut ledger = CallLedger::new(&world.rollout);
+    for (seq, seconds) in [(2, 0), (2, 0), (1, 0), (1, 5)] {
+        ledger.record(&world.rollout, &hanging_report(&world, seq, seconds));
+    }
+    let mut look = || {
+        let canary = ledger.look(&world.rollout).cohorts.remove(0).canary;
+        [Requests, Ended(Outcome::Success), Ended(Outcome::Abandoned)].map(|counter| canary.get(counter))
+    };
+
+    assert_eq!(look(), [4, 2, 0]);
+    assert_eq!((0..60).map(|_| look()).last(), Some([3, 2, 1]));
+}
+
+#[test]
+fn checks_alone_finish_no_rollout_with_unreported_calls() {
+    let start = |rate| {
+        let mut world = workload::World::new(rate, Clients::Random, Service::Fast, Defect::None, 1);
+        world.options.checks = vec!["/".parse().unwrap()];
+        world.edit_reports = |reports| reports.has_unreported_calls = true;
+        world
+    };
+
+    let mut unseen = start(0);
+    assert_eq!((unseen.run(HOUR), unseen.rollout.step), (Blocked, 1), "{unseen}");
+    assert!(unseen.rollout.reason.contains("direct callers that report no outcomes"), "{unseen}");
+    unseen.edit_reports = |_| ();
+    assert_eq!(unseen.run(HOUR), Done, "{unseen}");
+
+    let mut quiet_ok = start(0);
+    quiet_ok.rollout.settings.quiet_ok = true;
+    let mut with_query = start(0);
+    with_query.options.queries = vec!["errors < 1".parse().unwrap()];
+    for mut world in [quiet_ok, with_query, start(1)] {
+        assert_eq!(world.run(HOUR), Done, "{world}");
+    }
+}
+
+#[test]
+fn idle_callers_do_not_stand_in_for_a_gateway_that_has_fallen_silent() {
+    let mut world = workload::World::new(100, Clients::Random, Service::Fast, Defect::None, 1);
+    world.rollout.settings.quiet_ok = true;
+    world.calls = Some(CallLedger::new(&world.rollout));
+    world.run(30);
+
+    world.edit_reports = |reports| reports.steps.clear();
+    assert_eq!((world.run(HOUR), world.rollout.share), (Blocked, Share::percent(5)), "{world}");
+    assert!(world.rollout.reason.contains("no gateway reports"), "{world}");
+}
