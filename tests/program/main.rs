@@ -7,6 +7,7 @@ mod certificates;
 mod closed_routes;
 mod data_directories;
 mod dev;
+mod direct_calls;
 mod expiry_log;
 mod files;
 mod first_start;

@@ -3,7 +3,8 @@
 //! - [`Client`] sends requests to the registry's members and fails over between them. With
 //!   [`ClientBuilder::members_file`], it also learns the members that join later.
 //! - [`Client::register_and_keep`] keeps a node registered while its service runs.
-//! - [`Client::discover`] keeps a live view of a namespace, and picks nodes by weight and split.
+//! - [`Client::discover`] keeps a live view of a namespace, and picks nodes by weight and split. A rollout judges its
+//!   [calls](Discovery::call).
 //! - [`Client::watch`] follows the change feed, and continues where it was after a failover.
 //!
 //! A service registers itself when it starts, and deregisters when it stops:
@@ -57,7 +58,7 @@ pub use client::{
     ResourceQuery, SyncAnswer, SyncQuery, TIMEOUT_DEFAULT,
 };
 pub use credentials::Credentials;
-pub use discovery::{Discovery, NamespaceView};
+pub use discovery::{Call, Discovery, NamespaceView};
 pub use endpoint::Endpoint;
 pub use error::{EndpointError, Error};
 pub use kenger_types as types;

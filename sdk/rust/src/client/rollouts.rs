@@ -4,8 +4,10 @@ use kenger_types::api::{
     AcceptedPaths, NamespaceRollouts, RolloutAccept, RolloutDetails, RolloutPromote, RolloutRequest,
     RolloutSelect, path,
 };
+use kenger_types::calls::CallReport;
 use kenger_types::rollout::Rollout;
 use kenger_types::{ErrorCode, Extended, NamespaceName};
+use serde::de::IgnoredAny;
 
 use super::call::{Call, CallError, Repeat, decode};
 use super::{Answer, Client, Consistency};
@@ -84,6 +86,11 @@ impl Client {
     /// See [`Error`]. Its code is [`Conflict`](ErrorCode::Conflict) if there is nothing to accept.
     pub async fn accept_rollout_paths(&self, body: &RolloutAccept) -> Result<AcceptedPaths, Error> {
         Ok(self.call(&Call::post(path::ROLLOUT_ACCEPT, body, Repeat::Never)?).await?.data)
+    }
+
+    /// Idempotent, because a report has a number.
+    pub(crate) async fn report_calls(&self, report: &CallReport) -> Result<(), Error> {
+        self.call::<IgnoredAny>(&Call::post(path::ROLLOUT_CALLS, report, Repeat::Idempotent)?).await.map(drop)
     }
 
     async fn steer(&self, path: &'static str, body: &RolloutSelect) -> Result<Rollout, Error> {

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kenger_types::calls::ViewUse;
 use kenger_types::{NamespaceName, Revision, text};
 use tokio::sync::watch::Sender;
 use tokio::time::{Instant, sleep_until};
@@ -55,6 +56,7 @@ impl State {
 pub(super) struct Follower {
     pub(super) namespace: NamespaceName,
     pub(super) sender: Sender<State>,
+    pub(super) usage: Sender<ViewUse>,
     /// When the members are asked for a stale state, and when `ready` accepts it.
     pub(super) late_at: Instant,
     pub(super) fallback_at: Instant,
@@ -62,7 +64,7 @@ pub(super) struct Follower {
 
 impl Follower {
     /// `stale` is read only up to its snapshot, because an isolated member would keep that stream open for ever.
-    pub(super) async fn run(self, mut feed: Watch, stale: Watch) {
+    pub(super) async fn run(&self, mut feed: Watch, stale: Watch) -> Infallible {
         let first_state = async {
             while !self.sender.borrow().is_from_feed() {
                 self.receive(&mut feed).await;
@@ -80,7 +82,15 @@ impl Follower {
 
     async fn receive(&self, feed: &mut Watch) {
         let Self { namespace, sender, .. } = self;
-        match feed.next().await {
+        let mut usage = self.usage.subscribe();
+        feed.declare(*usage.borrow_and_update());
+        let event = tokio::select! {
+            biased;
+            _ = usage.changed() => return,
+            event = feed.next() => event,
+        };
+
+        match event {
             WatchEvent::Snapshot(event) => self.publish(NamespaceView::from_snapshot(event), None),
             WatchEvent::Change(event) => {
                 let view = sender.borrow().view.clone();

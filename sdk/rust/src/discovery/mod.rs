@@ -1,23 +1,27 @@
 //! Service discovery: a task follows the feed of one namespace, and callers pick nodes from its last state.
 //!
-//! This module uses `follow`, which uses `view`, which uses `balancer`.
+//! This module uses `follow`, which uses `view`, which uses `balancer`. It also uses `call`.
 
 mod balancer;
+mod call;
 mod follow;
 mod view;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use kenger_types::calls::ViewUse;
 use kenger_types::policy::Policy;
 use kenger_types::{NamespaceName, Node};
-use tokio::sync::watch::{Receiver, channel};
+use tokio::sync::watch::{Receiver, Sender, channel};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+pub use call::Call;
 pub use view::NamespaceView;
 
-use crate::{Client, Error, WatchOptions};
+use crate::{Client, Error, Watch, WatchOptions};
+use call::CallCounter;
 use follow::{Follower, State};
 
 /// How long a new view waits for the current state. A failover takes up to three seconds, and the manual promises five.
@@ -32,8 +36,10 @@ impl Client {
     /// # async fn example(client: kenger_sdk::Client) -> Result<(), Box<dyn std::error::Error>> {
     /// let payments = client.discover("payments".parse()?)?;
     /// payments.ready().await?;
-    /// let node = payments.pick().ok_or("payments has no node")?;
-    /// println!("http://{}/charge", node.host.authority(node.port));
+    /// let call = payments.call("POST").ok_or("payments has no node")?;
+    /// let url = format!("http://{}/charge", call.node().host.authority(call.node().port));
+    /// let response = reqwest::Client::new().post(url).send().await?;
+    /// call.finish(response.status().as_u16());
     /// # Ok(())
     /// # }
     /// ```
@@ -52,20 +58,30 @@ impl Client {
         let late_at = Instant::now() + LATE_AFTER.min(timeout / 4);
         let fallback_at = Instant::now() + PATIENCE.min(timeout);
         let (sender, state) = channel(State::default());
-        let follower = Follower { namespace, sender, late_at, fallback_at };
+        let usage = Sender::default();
+        let follower = Follower { namespace, sender, usage: usage.clone(), late_at, fallback_at };
 
+        let calls = Arc::new(CallCounter::default());
         let stop = CancellationToken::new();
-        tokio::spawn(stop.clone().run_until_cancelled_owned(follower.run(feed, stale)));
-        Ok(Discovery { state, timeout, fallback_at, _stop: Arc::new(stop.drop_guard()) })
+        let task = run(self.clone(), follower, [feed, stale], Arc::clone(&calls));
+        tokio::spawn(stop.clone().run_until_cancelled_owned(task));
+        Ok(Discovery { state, usage, calls, timeout, fallback_at, _stop: Arc::new(stop.drop_guard()) })
     }
+}
+
+async fn run(client: Client, follower: Follower, [feed, stale]: [Watch; 2], calls: Arc<CallCounter>) {
+    let active_rollout = || Some(follower.sender.borrow().view.as_ref()?.active_rollout()?.id);
+    tokio::join!(follower.run(feed, stale), calls.report(&client, &follower.namespace, active_rollout));
 }
 
 /// A live view of a namespace. No error empties it: while the registry is down, it keeps the last state.
 ///
-/// Clones share one stream. Drains do not wait for this client, and rollouts do not see its requests.
+/// Clones share one stream. Drains do not wait for this client, and rollouts see only the requests of [`Discovery::call`].
 #[derive(Debug, Clone)]
 pub struct Discovery {
     state: Receiver<State>,
+    usage: Sender<ViewUse>,
+    calls: Arc<CallCounter>,
     timeout: Duration,
     fallback_at: Instant,
     _stop: Arc<DropGuard>,
@@ -116,11 +132,31 @@ impl Discovery {
     /// Draining nodes, offline nodes and [some held versions](kenger_types::standing::Standing) are fallbacks, in this order. A version
     /// that was rolled back is never picked. `None`: no other node has a weight, or the first state has not arrived.
     pub fn pick(&self) -> Option<Arc<Node>> {
+        self.note_use(|known| ViewUse { picks: true, ..known });
         self.view()?.pick()
+    }
+
+    /// Picks a node as [`Discovery::pick`] does, for a call with this HTTP method. Does no IO.
+    ///
+    /// During a rollout, the outcome is reported in the background, if the token has the role `register` or a higher one. Retry with
+    /// [`Discovery::pick_except`]: that node is not chosen at random, so its outcome would distort the comparison.
+    pub fn call(&self, method: &str) -> Option<Call> {
+        self.note_use(|known| ViewUse { calls: true, ..known });
+        let view = self.view()?;
+        Some(self.calls.begin(view.pick()?, method, view.active_rollout()))
+    }
+
+    fn note_use(&self, change: fn(ViewUse) -> ViewUse) {
+        let known = *self.usage.borrow();
+        if change(known) != known {
+            self.usage.send_modify(|usage| *usage = change(*usage));
+        }
     }
 
     /// Picks as if the nodes with these addresses did not exist, for a retry after a failed connection.
     pub fn pick_except(&self, excluded: &[Arc<Node>]) -> Option<Arc<Node>> {
+        // A retry belongs to a call that was counted.
+        self.note_use(|known| ViewUse { picks: known.picks || !known.calls, ..known });
         self.view()?.pick_except(excluded)
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use kenger_types::feed::{Change, ChangeEvent, NamespaceExtension, SnapshotEvent};
 use kenger_types::resource::Spec;
+use kenger_types::rollout::Rollout;
 use kenger_types::standing::Standings;
 use kenger_types::{Namespace, Node, NodeId, Revision};
 
@@ -91,6 +92,10 @@ impl NamespaceView {
     /// Returns all nodes, including those that are offline, draining or held.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = &Arc<Node>> {
         self.nodes.values()
+    }
+
+    pub(super) fn active_rollout(&self) -> Option<&Rollout> {
+        self.namespace()?.rollout.as_deref().filter(|rollout| rollout.state.is_active())
     }
 
     pub(super) fn pick(&self) -> Option<Arc<Node>> {

@@ -17,6 +17,7 @@ use std::fmt;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use kenger_types::calls::ViewUse;
 use kenger_types::limits::FILTER_MAX_NAMESPACES;
 use kenger_types::resource::{Kind, Resource};
 use kenger_types::token::ReadablePrefixes;
@@ -83,7 +84,7 @@ impl Client {
         Ok(Watch {
             cursor: Cursor::new(options.expected_cluster, options.last_revision, is_filtered),
             dialer: Dialer::new(attempts, Backoff::new(BACKOFF_MIN, BACKOFF_MAX, options.seed)),
-            request: stream::Request { options, kinds: Vec::new() },
+            request: stream::Request { options, kinds: Vec::new(), view: None },
             resources: KnownResources::default(),
             access: KnownAccess::default(),
             client: self.clone(),
@@ -156,6 +157,15 @@ impl Watch {
     /// said so yet.
     pub fn readable_prefixes(&self) -> Option<&ReadablePrefixes> {
         self.access.prefixes.as_ref()
+    }
+
+    /// Tells the registry how the view of this watch is used. That takes a new stream, which continues the current one.
+    pub(crate) fn declare(&mut self, view: ViewUse) {
+        if self.request.view.replace(view) != Some(view) {
+            self.streaming = None;
+            self.dialer.cancel_running();
+            self.dialer.attempts.begin_round();
+        }
     }
 
     /// Returns the time since the member had heard from a leader, as of the start of a stale stream.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, LOCATION};
 use http::{Method, StatusCode};
 use kenger_types::api::{header, path};
+use kenger_types::calls::ViewUse;
 use kenger_types::feed::{BookmarkEvent, ChangeEvent, EventName, LeaderEvent, SnapshotEvent};
 use kenger_types::{ClusterId, GatewayName, NamespaceName, ProcessId, Revision};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -69,6 +70,8 @@ pub(super) struct Request {
     pub(super) options: WatchOptions,
     /// The kinds of resources to follow.
     pub(super) kinds: Vec<&'static str>,
+    /// Present if the watch keeps a view current.
+    pub(super) view: Option<ViewUse>,
 }
 
 impl Request {
@@ -110,6 +113,10 @@ impl Request {
         }
         if !self.kinds.is_empty() {
             request = request.header(header::RESOURCES, self.kinds.join(","));
+        }
+        if names.len() == 1 {
+            let view = self.view.map_or_else(|| ViewUse::NO_VIEW.to_owned(), |view| view.to_string());
+            request = request.header(header::VIEW, view);
         }
         if let Some(revision) = after {
             request = request.header("last-event-id", revision.to_string());
