@@ -148,7 +148,8 @@ fn the_quick_start_works_in_a_fresh_clone() {
         assert!(out.contains(expected), "{expected:?} is not in:\n{out}\n{err}");
     }
     assert!(out.lines().any(|line| line.starts_with("leader") && line.contains(", for ")), "{out}");
-    let calls = NODE_PORTS.map(|port| format!("call 127.0.0.1:{} with limit 30\n", base + (port - BASE)));
+    let calls =
+        NODE_PORTS.map(|port| format!("called http://127.0.0.1:{}/ with limit 30\n", base + (port - BASE)));
     assert!(calls.iter().any(|call| out.contains(call)), "{out}");
 
     let counts = out.lines().filter_map(|line| line.trim().split_once(' '));

@@ -1,6 +1,7 @@
 """Python SDK of Kenger: keeps a service registered, discovers others, and reads and writes replicated configuration."""
 
 from ._balancer import Node
+from ._calls import Call
 from .client import KengerClient
 from .config_watch import ConfigUpdate, ConfigWatch
 from .discovery import Discovery
@@ -18,6 +19,7 @@ from .registry import ServiceRegistry
 __version__ = "0.13.0"
 __all__ = [
     "AuthenticationError",
+    "Call",
     "ConfigUpdate",
     "ConfigWatch",
     "Discovery",

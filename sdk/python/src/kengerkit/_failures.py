@@ -6,6 +6,9 @@ from collections.abc import Iterator
 from http import HTTPStatus
 from typing import Optional
 
+import requests
+from urllib3.exceptions import NewConnectionError
+
 from .exceptions import KengerKitError, ServerError, TrustError
 
 #: Maximum number of nested errors that are examined.
@@ -22,6 +25,12 @@ def is_rejection(error: Optional[Exception]) -> bool:
 def is_denial(error: Optional[Exception]) -> bool:
     """Returns whether the registry has rejected the token. A 401 or 403 alone may come from a proxy."""
     return isinstance(error, KengerKitError) and error.error in ("unauthenticated", "permission_denied")
+
+
+def is_connect_failure(error: Exception) -> bool:
+    """Returns whether a request of `requests` has failed before it had a connection."""
+    reason = getattr(error.args[0], "reason", None) if error.args else None
+    return isinstance(error, requests.ConnectTimeout) or isinstance(reason, NewConnectionError)
 
 
 def is_timeout(error: BaseException) -> bool:

@@ -1,6 +1,7 @@
 """Reads the change feed, and remembers the position from which the next stream resumes."""
 
 import contextlib
+import itertools
 import json
 import os
 from collections.abc import Iterable, Iterator
@@ -68,17 +69,26 @@ class Feed:
         """All changes up to this revision have been received."""
         return self._revision or 0
 
+    def set_header(self, name: str, value: str) -> None:
+        """Makes the open stream end within a second, so that the next one has this header."""
+        self._headers = {**self._headers, name: value}
+
     def read(self, receive: Callable[[str, Json], bool]) -> None:
-        """Reads one stream until `receive` returns False. Raises why it ended otherwise.
+        """Reads one stream until `receive` returns False or a header changes. Raises why it ended otherwise.
 
         `receive` gets each snapshot, change and bookmark once, with its name.
         """
         headers = {KEEPALIVE_HEADER: str(min(KEEPALIVE_MS_MIN * max(self._stalls, 1), KEEPALIVE_MS_MAX))}
-        headers.update(self._headers)
+        declared = self._headers
+        headers.update(declared)
         if self._cluster is not None:
             headers[CLUSTER_HEADER] = self._cluster
         if self._revision is not None:
             headers["Last-Event-ID"] = str(self._revision)
+
+        def is_outdated() -> bool:
+            # The first state must not wait for a second stream.
+            return self._headers is not declared and self._revision is not None
 
         # Members that are off must not use up the time until the view falls back.
         asks_all = self._revision is None and _handover.can_connect_in_threads()
@@ -86,7 +96,8 @@ class Feed:
         with stream as self._response:
             index = 0
             try:
-                for index, (name, event) in enumerate(parse_events(self._response.iter_content(None))):
+                chunks = itertools.takewhile(lambda _: not is_outdated(), self._response.iter_content(None))
+                for index, (name, event) in enumerate(parse_events(chunks)):
                     if self._advance(name, event, is_first=index == 0) and not receive(name, event):
                         return
             except requests.RequestException as error:
@@ -102,7 +113,8 @@ class Feed:
                 # Resuming would bring the same event again, or skip it.
                 self._revision = None
                 raise ServerError(f"the feed has an invalid event: {error!r}") from error
-            raise ServerError("the member ended the stream")
+            if not is_outdated():
+                raise ServerError("the member ended the stream")
 
     def fetch(
         self, timeout: float, deadline: float, *, is_stale: bool = False, may_use_threads: bool = True

@@ -63,8 +63,13 @@ class Replica(Generic[State]):
         snapshot = self.current or (fallback.newest if is_accepted else None)
         return snapshot.state if snapshot else None
 
+    def immediate_state(self) -> Optional[State]:
+        """The same for a caller that must not wait. A forked process takes its parent's state meanwhile."""
+        state = self.accepted_state()
+        return self.known_state() if state is None and self.fallback.is_inherited else state
+
     def known_state(self) -> Optional[State]:
-        """The same for a reader that cannot wait."""
+        """Any state, also one that is not accepted yet."""
         fallback = self.fallback
         snapshot = self.current or fallback.newest
         return snapshot.state if snapshot else None

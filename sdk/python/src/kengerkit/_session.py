@@ -13,16 +13,16 @@ from ._forks import tls_request
 from ._tls import TlsAdapter
 
 if TYPE_CHECKING:
-    _PlainSession = requests.Session
+    PlainSession = requests.Session
 else:
     # requests-cache installs a subclass, which would respond with old values and store secrets on disk.
-    _PlainSession = next(kind for kind in requests.Session.__mro__ if kind.__module__ == "requests.sessions")
+    PlainSession = next(kind for kind in requests.Session.__mro__ if kind.__module__ == "requests.sessions")
 
 
-class Session(_PlainSession):
+class Session(PlainSession):
     """Never downgrades from TLS, never reads ~/.netrc, and never uses a proxy for loopback."""
 
-    __attrs__ = [*_PlainSession.__attrs__, "tls"]  # noqa: RUF012
+    __attrs__ = [*PlainSession.__attrs__, "tls"]  # noqa: RUF012
 
     #: Set once there is a pin or CA file. It then sends every request, whatever adapters are mounted.
     tls: Optional[TlsAdapter] = None

@@ -2,11 +2,17 @@
 
 import random
 from collections.abc import Iterable, Iterator
+from functools import partial
 from typing import Any, Callable, NamedTuple, Optional
+
+import requests
 
 from ._balancer import Balancer, Node, parse_node
 from ._cache import Cache
+from ._calls import Call, Reporter
+from ._direct import DirectSession
 from ._feed import Feed, Json
+from ._replica import Replica
 from ._snapshot import Subject
 from ._watch import Watch
 from .exceptions import KengerKitError, NoNodeError, TrustError
@@ -14,6 +20,9 @@ from .http import HttpClient
 
 #: Adds the namespace's policy to the feed. It says whether rollouts are automatic.
 RESOURCES_HEADER = "X-Kenger-Resources"
+#: Says whether the view has made `calls` that it counts, and whether it `picks` for others.
+VIEW_HEADER = "X-Kenger-View"
+ENDED_ROLLOUTS = ("done", "rolled_back", "aborted")
 #: It has no state, so neither forked workers nor `random.seed` make clients pick alike.
 _random = random.SystemRandom()
 
@@ -43,7 +52,9 @@ class Discovery(Watch[_View, list[Node]]):
         if not namespace.strip() or "," in namespace:
             raise ValueError(f"expected the name of one namespace, not {namespace!r}")
         self.namespace = namespace
-        feed = Feed(http, "/api/upstream/watch", {"ns": namespace}, {RESOURCES_HEADER: "policy"})
+        self._http = http
+        self._uses: set[str] = set()
+        feed = Feed(http, "/api/upstream/watch", {"ns": namespace}, {RESOURCES_HEADER: "policy", VIEW_HEADER: "idle"})
         subject = Subject(f"the namespace {namespace!r}", f"namespace {namespace}", _apply, _to_rows, _from_rows)
         super().__init__(subject, feed, cache, http.timeout, _compare, on_change)
 
@@ -62,9 +73,58 @@ class Discovery(Watch[_View, list[Node]]):
 
         Before the first state, it waits as `wait` does, but only once and for at most 12 seconds.
         """
-        view = self._read_for_pick()
-
         excluded = list(exclude)
+        # A retry belongs to a call that was counted.
+        if not (excluded and "calls" in self._uses):
+            self._note_use("picks")
+        return self._pick(self._read_for_pick(), excluded)
+
+    def call(self, method: str = "OTHER") -> Call:
+        """Picks a node for a call that a rollout judges. Each HTTP `method` is compared separately.
+
+            with view.call("POST") as call:
+                call.status = httpx.post(f"http://{call.node.address}/charge").status_code
+
+        It never waits: before the first state, it raises NoNodeError. Retry with `pick(exclude=[call.node])`.
+        """
+        self._note_use("calls")
+        self._follower.advance()
+        if (view := self._replica.immediate_state()) is None:
+            raise self._not_loaded("call `wait` or `wait_async` first")
+        return Call(self._pick(view, []), method, partial(self._count, view))
+
+    def session(self, scheme: str = "http") -> requests.Session:
+        """Returns a session that sends each relative URL to a picked node. A rollout judges these calls.
+
+        It tries another node only if no connection was made. It has no token of the registry, and ignores the
+        environment, such as proxy variables and ~/.netrc. A request waits for the first state as `pick` does.
+        """
+        session = DirectSession(scheme, self._begin_attempt)
+        self._note_use("calls")
+        return session
+
+    def _begin_attempt(self, method: str, failed: list[Node]) -> Call:
+        """Counts no retry. It avoids some nodes, so a caller that reaches none would blame the smaller version."""
+        view = self._read_for_pick()
+        return Call(self._pick(view, failed), method, (lambda *_: None) if failed else partial(self._count, view))
+
+    def _count(self, view: _View, call: Call, method: str) -> Optional[Reporter]:
+        rollout = _active_rollout(view)
+        version = rollout and {rollout["from"]: "stable", rollout["to"]: "canary"}.get(call.node.version)
+        if not (rollout and version):
+            return None
+
+        is_followed = partial(_follows, self._replica, rollout["id"])
+        if reporter := Reporter.of(self._http, self.namespace, rollout["id"], is_followed):
+            reporter.begin(call, rollout["step"], version, method)
+        return reporter
+
+    def _note_use(self, use: str) -> None:
+        if use not in self._uses:
+            self._uses.add(use)
+            self._replica.feed.set_header(VIEW_HEADER, ",".join(sorted(self._uses)))
+
+    def _pick(self, view: _View, excluded: list[Node]) -> Node:
         balancer = view.balancer.changed(view.namespace, removed=excluded) if excluded else view.balancer
         if node := balancer.pick(_random.random()):
             return node
@@ -82,8 +142,21 @@ class Discovery(Watch[_View, list[Node]]):
                 return view
         except (TimeoutError, KengerKitError, TrustError) as error:
             cause = error
-        reason = self.error or cause or "no member has responded"
-        raise NoNodeError(f"the namespace {self.namespace!r} is not loaded yet: {reason}") from cause
+        raise self._not_loaded(cause or "no member has responded") from cause
+
+    def _not_loaded(self, reason: object) -> NoNodeError:
+        return NoNodeError(f"the namespace {self.namespace!r} is not loaded yet: {self.error or reason}")
+
+
+def _active_rollout(view: _View) -> Optional[Json]:
+    rollout: Optional[Json] = view.namespace.get("rollout")
+    return rollout if rollout and rollout["state"] not in ENDED_ROLLOUTS else None
+
+
+def _follows(replica: Replica[_View], rollout_id: int) -> bool:
+    view = replica.known_state()
+    rollout = _active_rollout(view) if view and not replica.is_closed else None
+    return rollout is not None and rollout["id"] == rollout_id
 
 
 def _apply(view: Optional[_View], event: Json) -> _View:

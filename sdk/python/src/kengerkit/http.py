@@ -10,7 +10,6 @@ from functools import partial
 from typing import Any, Optional, Union
 
 import requests
-from urllib3.exceptions import NewConnectionError
 
 from . import _failures, _settings
 from ._children import never_close
@@ -157,6 +156,12 @@ class HttpClient:
             self._patience = usual._patience
         self.base_url = member
         return member, response
+
+    def _with_own_connections(self) -> "HttpClient":
+        other = copy.copy(self)
+        other.session = copy.deepcopy(self.session)
+        other._pid = os.getpid()
+        return other
 
     def _identify(self) -> str:
         """Describes the registry and the credentials, including the secret. The order of members does not matter."""
@@ -368,9 +373,8 @@ def _member_urls(texts: Sequence[str]) -> list[str]:
 
 
 def _was_not_sent(error: requests.RequestException) -> bool:
-    reason = getattr(error.args[0], "reason", None) if error.args else None
-    before_request = (requests.ConnectTimeout, NotSentError, TrustError)
-    return isinstance(error, before_request) or isinstance(reason, NewConnectionError) or _is_late_handshake(error)
+    is_untrusted = isinstance(error, (NotSentError, TrustError))
+    return is_untrusted or _failures.is_connect_failure(error) or _is_late_handshake(error)
 
 
 def _is_late_handshake(error: requests.RequestException) -> bool:

@@ -1,0 +1,187 @@
+"""Counts the calls to a namespace during its rollout. A thread reports them, so that no call waits for the registry."""
+
+import bisect
+import contextlib
+import itertools
+import logging
+import os
+import time
+from collections import Counter, deque
+from types import TracebackType
+from typing import Callable, NamedTuple, Optional
+
+from . import _handover
+from ._balancer import Node
+from ._failures import is_rejection
+from ._feed import Json
+from ._forks import new_thread, note_new_view
+from .http import HttpClient
+
+log = logging.getLogger("kengerkit")
+
+REPORT_PATH = "/api/upstream/rollout/calls"
+METHODS = frozenset(["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"])
+#: In seconds. A report has the number of these that a call has reached.
+LATENCY_BOUNDS = [0.008 * 2 ** (index / 2) for index in range(30)]
+#: Maximum number of kinds of calls in a report.
+GROUPS_MAX = 256
+#: Maximum number of calls that wait for a report. The oldest are dropped.
+ENDED_MAX = 100_000
+#: Seconds until the first report. It comes early, because the process may not live long.
+FIRST_REPORT_AFTER = 0.1
+REPORT_INTERVAL = 1.0
+#: Seconds that all members get together. That outlasts an election.
+REPORT_TIMEOUT = 5.0
+#: Seconds without reports after a rejection, which usually means that the token may not report.
+REJECTED_PAUSE = 30.0
+
+
+class _Group(NamedTuple):
+    """What a report says about a call."""
+
+    step: int
+    version: str
+    method: str
+    outcome: Optional[str] = None
+    status: Optional[int] = None
+    latency: int = 0
+
+
+class Call:
+    """One call to `node`, which lasts for a `with` block.
+
+    Set `status` to the HTTP status of the response. Without one, the call has succeeded unless the block raises.
+    """
+
+    __slots__ = ("_begin", "_method", "_reporter", "_status", "node")
+
+    def __init__(self, node: Node, method: str, begin: Callable[["Call", str], Optional["Reporter"]]) -> None:
+        self.node = node
+        self._method = method.upper()
+        self._begin = begin
+        self._reporter: Optional[Reporter] = None
+        self._status: Optional[int] = None
+
+    @property
+    def status(self) -> Optional[int]:
+        return self._status
+
+    @status.setter
+    def status(self, status: int) -> None:
+        if not isinstance(status, int) or not 100 <= status <= 999:
+            raise ValueError(f"expected an HTTP status such as 200, not {status!r}")
+        self._status = status
+
+    def __enter__(self) -> "Call":
+        self._reporter = self._begin(self, self._method if self._method in METHODS else "OTHER")
+        return self
+
+    def __exit__(self, _kind: object, error: Optional[BaseException], _traceback: Optional[TracebackType]) -> None:
+        if self._reporter:
+            self._reporter.end(self, _outcome(self._status, error))
+
+
+def _outcome(status: Optional[int], error: Optional[BaseException]) -> str:
+    """An error status decides, because `raise_for_status` only repeats it."""
+    if status is not None and status >= 400:
+        return "server_error" if status >= 500 else "client_error"
+    if error is None:
+        return "success" if status is None or status < 300 or status == 304 else "redirect"
+    if status is not None:
+        return "broken_body"
+    # A timeout of asyncio or gevent cancels the caller.
+    return "no_response" if isinstance(error, Exception) else "abandoned"
+
+
+#: By process, token, namespace and rollout. A child keeps its parent's, so that it does not close their sockets.
+_reporters: dict[tuple[int, Optional[str], str, int], "Reporter"] = {}
+
+
+class Reporter:
+    """The calls of this process in one rollout. Callers take no lock: they only add to and remove from containers."""
+
+    def __init__(self, http: HttpClient, namespace: str, rollout_id: int, is_followed: Callable[[], bool]) -> None:
+        #: Returns whether the view of the latest call is open, and still shows this rollout as active.
+        self.is_followed = is_followed
+        self._http = http
+        self._namespace = namespace
+        self._rollout_id = rollout_id
+        self._pid = os.getpid()
+        self._in_flight: dict[Call, tuple[_Group, float]] = {}
+        self._ended: deque[_Group] = deque(maxlen=ENDED_MAX)
+
+    @classmethod
+    def of(
+        cls, http: HttpClient, namespace: str, rollout_id: int, is_followed: Callable[[], bool]
+    ) -> Optional["Reporter"]:
+        """Returns the running reporter, or starts it. None if this process cannot run a thread."""
+        key = os.getpid(), http._secret, namespace, rollout_id
+        if known := _reporters.get(key):
+            known.is_followed = is_followed
+            return known
+        if _handover.forbids_threads():
+            return None
+
+        def run() -> None:
+            try:
+                reporter.run()
+            finally:
+                del _reporters[key]
+
+        reporter = cls(http, namespace, rollout_id, is_followed)
+        if (first := _reporters.setdefault(key, reporter)) is reporter:
+            # The interpreter may be exiting, or at its limit of threads.
+            with contextlib.suppress(RuntimeError):
+                new_thread("kengerkit-calls", run).start()
+        return first
+
+    def begin(self, call: Call, step: int, version: str, method: str) -> None:
+        self._in_flight[call] = _Group(step, version, method), time.monotonic()
+
+    def end(self, call: Call, outcome: str) -> None:
+        if begun := self._in_flight.pop(call, None):
+            (step, version, method, *_), began_at = begun
+            self._ended.append(_Group(step, version, method, outcome, call.status, _latency(began_at)))
+
+    def run(self) -> None:
+        process = os.urandom(16).hex()
+        report: Json = {"ns": self._namespace, "rollout": self._rollout_id, "process": process}
+        sequence = itertools.count(1)
+        paused_for = 0.0
+        time.sleep(FIRST_REPORT_AFTER)
+
+        # A pooled socket may belong to another thread's event loop. A new one needs a handshake, as a new view does.
+        self._http = self._http._with_own_connections()
+        note_new_view()
+        # A greenlet survives a fork.
+        while os.getpid() == self._pid:
+            calls = self._take()
+            if calls and paused_for <= 0:
+                paused_for = self._send({**report, "seq": next(sequence), "calls": calls})
+            if not self.is_followed():
+                self._http.session.close()
+                return
+            time.sleep(REPORT_INTERVAL)
+            paused_for -= REPORT_INTERVAL
+
+    def _take(self) -> list[Json]:
+        """The ended calls come first, so that one which ends meanwhile is not counted twice."""
+        counts = Counter(self._ended.popleft() for _ in range(len(self._ended)))
+        for call, (group, began_at) in self._in_flight.copy().items():
+            counts[group._replace(status=call.status, latency=_latency(began_at))] += 1
+        return [{**group._asdict(), "count": count} for group, count in counts.most_common(GROUPS_MAX)]
+
+    def _send(self, report: Json) -> float:
+        """Returns the seconds for which no further report is worth sending."""
+        deadline = time.monotonic() + REPORT_TIMEOUT
+        try:
+            self._http.post(REPORT_PATH, report, repeatable=True, timeout=REPORT_TIMEOUT, deadline=deadline)
+        except Exception as error:
+            level = logging.WARNING if is_rejection(error) else logging.DEBUG
+            log.log(level, "the rollout of %r does not learn the outcomes of calls: %s", self._namespace, error)
+            return REJECTED_PAUSE if is_rejection(error) else 0
+        return 0
+
+
+def _latency(began_at: float) -> int:
+    return bisect.bisect(LATENCY_BOUNDS, time.monotonic() - began_at)
