@@ -2,6 +2,7 @@
 //! not shows a scan of the store.
 
 mod acme;
+mod calls;
 mod clients;
 mod cost;
 mod files;
@@ -35,6 +36,7 @@ fn measure(lab: &Lab, plan: &Plan, services: usize) -> Result<Vec<Cost>, String>
     let lab = lab.nested(&format!("features-{services}"), &lab.kenger)?;
     let mut costs = with_store(&lab, plan, services)?;
     costs.extend(reports::measure(&lab.nested("reports", &lab.kenger)?, plan, 2 * services)?);
+    costs.extend(calls::measure(&lab.nested("calls", &lab.kenger)?, services)?);
     costs.extend(acme::measure(&lab.nested("acme", &lab.kenger)?, services.div_ceil(10))?);
     Ok(costs)
 }

@@ -7,6 +7,7 @@ import json
 import sys
 import time
 from collections.abc import Callable
+from urllib.parse import urlsplit
 
 import requests
 from kengerkit import KengerClient
@@ -25,6 +26,25 @@ def cpu_us(operation: Callable[[int], object]) -> float:
     return (time.process_time() - before) / calls * 1e6
 
 
+def measure_calls(client: KengerClient, endpoint: str, admin: requests.Session) -> dict[str, float]:
+    """Calls a member's health check during a rollout, so that each call is counted."""
+    url = urlsplit(endpoint)
+    node = {"ns": "called", "host": url.hostname, "port": url.port, "metadata": {"version": "v1"}}
+    rollout = {"ns": "called", "to": "v2", "manual": True}
+    admin.post(f"{endpoint}/api/upstream/node/register", json=node).raise_for_status()
+    admin.post(f"{endpoint}/api/upstream/rollout/start", json=rollout).raise_for_status()
+
+    direct = client.discover("called").wait().session()
+    plain = requests.Session()
+    bare = requests.Session()
+    bare.trust_env = False
+    return {
+        "a call by the session": cpu_us(lambda _: direct.get("/healthz")),
+        "a call by requests": cpu_us(lambda _: plain.get(f"{endpoint}/healthz")),
+        "a call by requests without trust_env": cpu_us(lambda _: bare.get(f"{endpoint}/healthz")),
+    }
+
+
 def measure(endpoint: str, token: str, namespace: str) -> dict[str, float]:
     client = KengerClient(endpoint, token)
     view = client.discover(namespace).wait()
@@ -40,7 +60,7 @@ def measure(endpoint: str, token: str, namespace: str) -> dict[str, float]:
         next(updates)
         view.pick()
 
-    return {
+    return measure_calls(client, endpoint, session) | {
         "pick": cpu_us(lambda _: view.pick()),
         "pick except a node": cpu_us(lambda _: view.pick(exclude=[node])),
         "a change and a pick": cpu_us(change),
