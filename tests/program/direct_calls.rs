@@ -35,9 +35,9 @@ async fn release(cluster: &Cluster, view: &Discovery, status_of: fn(&str) -> Opt
 #[tokio::test]
 async fn a_failing_version_is_rolled_back_and_a_good_one_is_released() {
     let cluster = Cluster::start(3).await;
-    cluster.json("node register web 127.0.0.1:1 --version v1 --ttl 1h").await;
+    cluster.json("node register web 127.0.0.1:1 -m version=v1 --ttl 1h").await;
     cluster.json("split set web v1").await;
-    cluster.json("node register web 127.0.0.1:2 --version v2 --ttl 1h").await;
+    cluster.json("node register web 127.0.0.1:2 -m version=v2 --ttl 1h").await;
     let client = Client::builder().endpoints(cluster.endpoints()).token(TOKEN).build().unwrap();
 
     let mut watch = client

@@ -203,12 +203,14 @@ def test_a_forked_process_leaves_the_tls_stream_to_its_parent(cluster):
 
 
 def test_the_examples_of_the_manual_run(cluster):
-    register(cluster, "payments", 1)
+    # Any HTTP server can stand for the service.
+    cluster.ctl("node", "register", "payments", cluster.api, "--ttl", "10m")
     page = (Path(__file__).parents[3] / "docs/discovery.md").read_text(encoding="utf-8")
     examples = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     environment = {**os.environ, "KENGER_ENDPOINTS": ",".join(cluster.urls), "KENGER_TOKEN": TOKEN}
     command = [sys.executable, "-c", "\n".join(examples)]
-    assert "http://127.0.0.1:" in subprocess.check_output(command, env=environment, text=True, timeout=LIMIT)
+    output = subprocess.check_output(command, env=environment, text=True, timeout=LIMIT)
+    assert f"http://{cluster.api}/charge 401" in output
 
 
 def test_views_outlive_the_leader_and_the_whole_registry(cluster):
