@@ -12,7 +12,18 @@ from launcher import ADMIN_TOKEN, API_PORT, PROXY_PORT, ROOT, TIMEOUT_SECONDS, e
 from nacos_wire import Connection
 
 QUICK = ["--check", "/", "--step-time", "3s", "--bake-time", "1s"]
-CALLERS = ["pick", "silent-sdk", "session-of-reader", "dns", "gateway-dns", "consul", "nacos", "nacos-grpc", "envoy"]
+CALLERS = [
+    "pick",
+    "silent-sdk",
+    "session-of-reader",
+    "dns",
+    "gateway-dns",
+    "consul",
+    "nacos",
+    "nacos-grpc",
+    "envoy",
+    "silent-session",
+]
 OBSERVERS = ["nobody", "listing", "watch", "dashboard", "prometheus", "consul-sd", "vmagent", "version-dns"]
 
 
@@ -26,7 +37,9 @@ class Clients(contextlib.ExitStack):
         self.host = cluster.hosts[cluster.leader() - 1]
 
     def get(self, path, **headers):
-        headers = {"Authorization": f"Bearer {ADMIN_TOKEN}"} | {name.replace("_", "-"): it for name, it in headers.items()}
+        headers = {"Authorization": f"Bearer {ADMIN_TOKEN}"} | {
+            name.replace("_", "-"): it for name, it in headers.items()
+        }
         url = f"http://{self.host}:{API_PORT}{path}"
         self.enter_context(requests.get(url, headers=headers, stream=True, timeout=TIMEOUT_SECONDS)).raise_for_status()
 
@@ -40,6 +53,7 @@ class Clients(contextlib.ExitStack):
             "pick": lambda: self.view(ns).pick(),
             "silent-sdk": lambda: self.get(f"/api/upstream/watch?ns={ns}", X_Kenger_Keepalive_Ms="1000"),
             "session-of-reader": lambda: self.view(ns, self.cluster.token("reader", "read")).session(),
+            "silent-session": lambda: self.view(ns).session(),
             "dns": lambda: dig(self.host, f"{ns}.service.kenger", "SRV"),
             "gateway-dns": lambda: dig(self.gateway, f"{ns}.service.kenger", "A"),
             "consul": lambda: self.get(f"/v1/health/service/{ns}?passing=1&wait=120000ms"),

@@ -55,4 +55,19 @@ async fn a_failing_version_is_rolled_back_and_a_good_one_is_released() {
 
     let released = release(&cluster, &view, |_| Some(200)).await;
     assert_eq!(released["state"], "done", "{released}");
+
+    cluster.json("rollout start web --to v1 --again --manual").await;
+    let is_in_step = async || {
+        view.view()
+            .unwrap()
+            .namespace()
+            .and_then(|it| it.rollout.as_ref())
+            .is_some_and(|it| it.state.is_active() && it.step == 1)
+    };
+    eventually("the view shows the rollout", is_in_step).await;
+    drop(view.call("POST"));
+    view.flush().await;
+    drop(view);
+    let calls = async || cluster.json("rollout status web").await["now"]["direct_calls"].take();
+    eventually("the last call is reported", async || calls().await == 1).await;
 }

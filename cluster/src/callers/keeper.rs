@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use kenger_judge::{CallLedger, StepReports};
+use kenger_judge::{CallLedger, OnlineNode, StepReports};
 use kenger_state::Schema;
 use kenger_types::NamespaceName;
 use kenger_types::calls::CallReport;
@@ -96,14 +96,21 @@ impl CallerKeeper {
     }
 
     /// Adds the direct calls to the reports of gateways. The leader must call it once a second for each active rollout.
-    pub(crate) fn look(&self, ns: &NamespaceName, rollout: &Rollout, reports: &mut StepReports) {
+    pub(crate) fn look(
+        &self,
+        ns: &NamespaceName,
+        rollout: &Rollout,
+        canary: &[OnlineNode],
+        reports: &mut StepReports,
+    ) {
         let callers = self.shared.callers(ns);
-        reports.has_unreported_calls = callers.has_unreported();
-
         let mut ledgers = self.shared.ledgers.lock();
         let ledger = ledger(&mut ledgers, ns, rollout);
+        // A process can end before its first report.
+        reports.has_unreported_calls =
+            callers.has_unreported() || (callers.has_reporting() && ledger.is_empty());
         if callers.can_report() || !ledger.is_empty() {
-            reports.calls = Some(ledger.look(rollout));
+            ledger.look(rollout, canary, reports);
         }
     }
 

@@ -78,10 +78,11 @@ impl RolloutDriver {
             for namespace in &active {
                 let Some(rollout) = namespace.active_rollout() else { continue };
                 let (watch, veto) = watches.entry(namespace.id).or_default();
+                let canary = nodes(&state, namespace, rollout.to.as_str());
                 let stable = nodes(&state, namespace, rollout.from.as_str());
                 let has_way_back = !stable.is_empty();
                 let mut reports = reports.remove(&namespace.name).unwrap_or_default();
-                self.callers.look(&namespace.name, rollout, &mut reports);
+                self.callers.look(&namespace.name, rollout, &canary, &mut reports);
                 let has_unreported_calls = reports.has_unreported_calls;
                 let policy = state
                     .resource::<Policy>(namespace.name.as_str())
@@ -106,7 +107,7 @@ impl RolloutDriver {
                     is_sticky: namespace.split.as_ref().is_some_and(|split| split.sticky.is_some()),
                     is_auto: policy.rollout.is_auto(),
                     reports,
-                    canary: nodes(&state, namespace, rollout.to.as_str()),
+                    canary,
                     stable,
                     canary_start_seconds: start_seconds(&rollout.to),
                     stable_start_seconds: start_seconds(&rollout.from),

@@ -37,7 +37,7 @@ def member(tmp_path):
 def run_script(urls, token=TOKEN, script=SCRIPT, **options):
     """Runs a program that exits as soon as it has the state."""
     env = {**os.environ, "KENGER_ENDPOINTS": ",".join(urls), "KENGER_TOKEN": token}
-    command = [sys.executable, "-B", "-c", f"import kengerkit; kengerkit._saver.EXIT_TIMEOUT = {LIMIT}; {script}"]
+    command = [sys.executable, "-B", "-c", f"import kengerkit; kengerkit._exit.EXIT_TIMEOUT = {LIMIT}; {script}"]
     result = subprocess.run(command, env=env, capture_output=True, text=True, timeout=LIMIT, check=True, **options)
     return result.stdout + result.stderr
 

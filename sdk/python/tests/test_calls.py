@@ -8,6 +8,7 @@ import json
 import os
 import socket
 import subprocess
+import sys
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -227,14 +228,42 @@ def test_a_call_counts_from_its_start_and_by_its_outcome(site):
 
 
 def test_a_retry_is_not_counted(site):
-    site.register(free_port(), "v1")
-    site.register(free_port(), "v2")
+    for _ in range(2):
+        site.register(free_port(), "v1")
+    site.register(1, "v2")
     view = site.view()
     site.start_rollout(view, "--manual")
+    site.cluster.call("upstream/node/deregister", {"ns": site.ns, "host": "127.0.0.1", "port": 1})
+    eventually(lambda: len(view.nodes), 2)
     for _ in range(3):
         with pytest.raises(requests.ConnectionError):
             view.session().get("/")
     eventually(site.counts, (3, 3, 0))
+
+
+def test_a_new_canary_that_does_not_listen_yet_is_not_blamed(site):
+    site.serve()
+    site.register(free_port(), "v2")
+    view = site.view()
+    site.start_rollout(view, "--warm-up", "10m")
+    session = view.session()
+    wait_until("many calls", lambda: all(session.get("/").ok for _ in range(20)) and (site.counts() or [0])[0] > 50)
+    assert (site.counts()[1], site.status()["rollouts"][0]["state"]) == (0, "running")
+
+
+def test_a_process_reports_the_failure_that_ends_it(site):
+    site.serve(status=500)
+    site.serve("v2", status=500)
+    site.start_rollout(site.view(), "--manual")
+    script = f"""
+import kengerkit
+kengerkit._exit.EXIT_TIMEOUT = kengerkit._calls.FIRST_REPORT_AFTER = {LIMIT}
+view = kengerkit.KengerClient({site.cluster.urls!r}, {TOKEN!r}, {LIMIT}).discover({site.ns!r})
+view.session().post("/").raise_for_status()
+"""
+    job = subprocess.run([sys.executable, "-B", "-c", script], capture_output=True, text=True, check=False)
+    assert "500 Server Error" in job.stderr
+    eventually(site.counts, (1, 1, 0))
 
 
 def test_reports_are_rare_and_have_nothing_of_a_request(site, monkeypatch):

@@ -30,7 +30,7 @@ from kengerkit import (
 
 JOB = f"""
 import kengerkit
-kengerkit._fallback.PATIENCE = kengerkit._saver.EXIT_TIMEOUT = {LIMIT}
+kengerkit._fallback.PATIENCE = kengerkit._exit.EXIT_TIMEOUT = {LIMIT}
 client = kengerkit.KengerClient.from_env()
 print(client.config.watch("shop.").get("shop.port"), client.discover("payments").pick().port)
 """

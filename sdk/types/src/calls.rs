@@ -54,6 +54,9 @@ pub struct CallGroup {
     pub status: Option<u16>,
     /// The number of latency bounds that they have reached. The first is 8 ms, and each further one √2 times the previous one.
     pub latency: u8,
+    /// Their node has refused the connection, and the caller has turned to another one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rerouted: bool,
     /// The number of calls.
     pub count: u32,
 }

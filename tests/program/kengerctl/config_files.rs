@@ -91,7 +91,7 @@ async fn an_export_and_a_list_restore_each_entry_but_the_tokens() {
 #[tokio::test]
 async fn a_listed_string_that_has_lost_its_quotes_is_rejected() {
     let cluster = Cluster::start(1).await;
-    let list = file(&cluster, r#"[{"key": "shop.release", "value_type": "str", "value": 1.10}]"#.to_owned());
+    let list = file(&cluster, r#"[{"key": "shop.release", "value_type": "str", "value": 1.10}]"#);
     let (code, _, err) = cluster.ctl(&format!("config import {list}")).await;
     assert!(code == 64 && err.contains("must be in quotes"), "{err}");
 }

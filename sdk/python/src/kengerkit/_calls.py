@@ -5,12 +5,13 @@ import contextlib
 import itertools
 import logging
 import os
+import threading
 import time
 from collections import Counter, deque
 from types import TracebackType
 from typing import Callable, NamedTuple, Optional
 
-from . import _handover
+from . import _exit, _handover
 from ._balancer import Node
 from ._failures import is_rejection
 from ._feed import Json
@@ -45,6 +46,7 @@ class _Group(NamedTuple):
     outcome: Optional[str] = None
     status: Optional[int] = None
     latency: int = 0
+    rerouted: bool = False
 
 
 class Call:
@@ -53,7 +55,7 @@ class Call:
     Set `status` to the HTTP status of the response. Without one, the call has succeeded unless the block raises.
     """
 
-    __slots__ = ("_begin", "_method", "_reporter", "_status", "node")
+    __slots__ = ("_begin", "_method", "_reporter", "_rerouted", "_status", "node")
 
     def __init__(self, node: Node, method: str, begin: Callable[["Call", str], Optional["Reporter"]]) -> None:
         self.node = node
@@ -61,6 +63,8 @@ class Call:
         self._begin = begin
         self._reporter: Optional[Reporter] = None
         self._status: Optional[int] = None
+        #: The node has refused the connection, and the session turns to another one.
+        self._rerouted = False
 
     @property
     def status(self) -> Optional[int]:
@@ -109,6 +113,8 @@ class Reporter:
         self._pid = os.getpid()
         self._in_flight: dict[Call, tuple[_Group, float]] = {}
         self._ended: deque[_Group] = deque(maxlen=ENDED_MAX)
+        #: A process often exits because a call has failed, so its last report matters most.
+        self._is_exiting = threading.Event()
 
     @classmethod
     def of(
@@ -127,12 +133,15 @@ class Reporter:
                 reporter.run()
             finally:
                 del _reporters[key]
+                _exit.forget(thread)
 
         reporter = cls(http, namespace, rollout_id, is_followed)
         if (first := _reporters.setdefault(key, reporter)) is reporter:
+            thread = new_thread("kengerkit-calls", run)
             # The interpreter may be exiting, or at its limit of threads.
             with contextlib.suppress(RuntimeError):
-                new_thread("kengerkit-calls", run).start()
+                thread.start()
+                _exit.await_at_exit(thread, reporter._is_exiting.set)
         return first
 
     def begin(self, call: Call, step: int, version: str, method: str) -> None:
@@ -141,27 +150,28 @@ class Reporter:
     def end(self, call: Call, outcome: str) -> None:
         if begun := self._in_flight.pop(call, None):
             (step, version, method, *_), began_at = begun
-            self._ended.append(_Group(step, version, method, outcome, call.status, _latency(began_at)))
+            self._ended.append(_Group(step, version, method, outcome, call.status, _latency(began_at), call._rerouted))
 
     def run(self) -> None:
         process = os.urandom(16).hex()
         report: Json = {"ns": self._namespace, "rollout": self._rollout_id, "process": process}
         sequence = itertools.count(1)
         paused_for = 0.0
-        time.sleep(FIRST_REPORT_AFTER)
+        self._is_exiting.wait(FIRST_REPORT_AFTER)
 
         # A pooled socket may belong to another thread's event loop. A new one needs a handshake, as a new view does.
         self._http = self._http._with_own_connections()
         note_new_view()
         # A greenlet survives a fork.
         while os.getpid() == self._pid:
+            is_last = self._is_exiting.is_set() or not self.is_followed()
             calls = self._take()
             if calls and paused_for <= 0:
                 paused_for = self._send({**report, "seq": next(sequence), "calls": calls})
-            if not self.is_followed():
+            if is_last:
                 self._http.session.close()
                 return
-            time.sleep(REPORT_INTERVAL)
+            self._is_exiting.wait(REPORT_INTERVAL)
             paused_for -= REPORT_INTERVAL
 
     def _take(self) -> list[Json]:

@@ -16,7 +16,7 @@ from requests.adapters import BaseAdapter, HTTPAdapter
 from ._balancer import Node
 from ._calls import Call
 from ._children import never_close
-from ._failures import is_connect_failure
+from ._failures import is_connect_failure, is_refusal
 from ._session import PlainSession
 from .exceptions import NoNodeError
 
@@ -113,7 +113,11 @@ class _BalancingAdapter(BaseAdapter):
     ) -> requests.Response:
         addressed = copy.copy(request)
         addressed.url = url = (request.url or "").replace(PLACEHOLDER, call.node.address, 1)
-        response = self._find(url).send(addressed, *positional, **options)
+        try:
+            response = self._find(url).send(addressed, *positional, **options)
+        except Exception as error:
+            call._rerouted = is_refusal(error)
+            raise
 
         call.status = response.status_code
         # Digest authentication sends a copy of the one through the other.

@@ -33,6 +33,11 @@ def is_connect_failure(error: Exception) -> bool:
     return isinstance(error, requests.ConnectTimeout) or isinstance(reason, NewConnectionError)
 
 
+def is_refusal(error: Exception) -> bool:
+    """Returns whether nothing listens on the port."""
+    return any(isinstance(cause, ConnectionRefusedError) for cause in _causes(error))
+
+
 def is_timeout(error: BaseException) -> bool:
     return any(isinstance(cause, socket.timeout) for cause in _causes(error))
 

@@ -1,6 +1,5 @@
 """Saves the state of a view in a separate thread, so that a slow disk delays neither requests nor updates."""
 
-import atexit
 import contextlib
 import logging
 import os
@@ -10,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Generic, Optional
 
-from . import _cache_file
+from . import _cache_file, _exit
 from ._cache import Cache
 from ._cache_file import Stored
 from ._forks import new_thread
@@ -30,10 +29,6 @@ RETRY_AFTER = 5.0
 ABANDONED_AFTER = 60.0
 #: Seconds between two searches for expired files.
 CLEANUP_INTERVAL = 3_600.0
-#: Seconds that an exiting process waits for the last writes of all views.
-EXIT_TIMEOUT = 1.0
-
-_running: set["Saver[Any]"] = set()
 
 
 class Saver(Generic[State]):
@@ -55,7 +50,7 @@ class Saver(Generic[State]):
     def start(self) -> None:
         if self._cache.is_on:
             self._thread.start()
-            _running.add(self)
+            _exit.await_at_exit(self._thread, self.stop)
 
     def save(self, name: str, snapshot: Snapshot[State]) -> None:
         self._latest = name, snapshot
@@ -105,7 +100,7 @@ class Saver(Generic[State]):
             if delay:
                 self._has_work.set()
             self._is_urgent.wait(max(delay, PAUSE_MIN))
-        _running.discard(self)
+        _exit.forget(self._thread)
 
     def _save(self, is_urgent: bool) -> float:
         """Returns the seconds until the file may be rewritten, or 0 if nothing is left to do."""
@@ -154,13 +149,3 @@ def _is_outdated(stored: Stored, snapshot: Snapshot[Any]) -> bool:
 def _time_to_rewrite(stored: Stored) -> float:
     interval = max(len(stored.lines) / BYTES_PER_SECOND, PAUSE_MIN)
     return max(interval - abs(time.time() - stored.written_at), 0)
-
-
-@atexit.register
-def _stop_all() -> None:
-    deadline = time.monotonic() + EXIT_TIMEOUT
-    savers = [saver for saver in _running.copy() if saver._pid == os.getpid()]
-    for saver in savers:
-        saver.stop()
-    for saver in savers:
-        saver._thread.join(max(deadline - time.monotonic(), 0))

@@ -53,8 +53,13 @@ impl Drop for Call {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct CallCounter {
+    client: Client,
+    ns: NamespaceName,
+    process: ProcessId,
+    /// That of the last report. Locked while one is sent, so that none overtakes another.
+    seq: tokio::sync::Mutex<u64>,
     calls: Mutex<Calls>,
     begun: Notify,
 }
@@ -70,6 +75,11 @@ struct Calls {
 }
 
 impl CallCounter {
+    pub(super) fn new(client: Client, ns: NamespaceName) -> Self {
+        let process = ProcessId(fastrand::u128(..));
+        Self { client, ns, process, seq: 0.into(), calls: Mutex::default(), begun: Notify::new() }
+    }
+
     /// `rollout` is the namespace's active one.
     pub(super) fn begin(self: &Arc<Self>, node: Arc<Node>, method: &str, rollout: Option<&Rollout>) -> Call {
         let counted = rollout.and_then(|rollout| {
@@ -86,6 +96,7 @@ impl CallCounter {
                 outcome: None,
                 status: None,
                 latency: 0,
+                rerouted: false,
                 count: 1,
             };
 
@@ -110,29 +121,30 @@ impl CallCounter {
     }
 
     /// Sleeps while there are no calls. `active_rollout` reads the view.
-    pub(super) async fn report(
-        &self,
-        client: &Client,
-        ns: &NamespaceName,
-        active_rollout: impl Fn() -> Option<Revision>,
-    ) -> Infallible {
-        let process = ProcessId(fastrand::u128(..));
-        let mut seq = 0;
+    pub(super) async fn keep_reporting(&self, active_rollout: impl Fn() -> Option<Revision>) -> Infallible {
         loop {
             self.begun.notified().await;
             sleep(FIRST_REPORT_AFTER).await;
-            while let Some((rollout, calls)) = self.take(&active_rollout) {
-                seq += 1;
-                let report = CallReport { ns: ns.clone(), rollout, process, seq, calls };
-                match timeout(REPORT_TIMEOUT, client.report_calls(&report)).await {
-                    Ok(Err(error)) if !error.is_retryable() => {
-                        tracing::warn!(namespace = %ns, %error, "the rollout does not learn the outcomes of calls");
-                        sleep(REJECTED_PAUSE).await;
-                    }
-                    _ => sleep(REPORT_INTERVAL).await,
-                }
+            while let Some(pause) = self.report(&active_rollout).await {
+                sleep(pause).await;
             }
         }
+    }
+
+    /// Returns the time until the next report, or `None` if there was nothing to report.
+    pub(super) async fn report(&self, active_rollout: impl Fn() -> Option<Revision>) -> Option<Duration> {
+        let mut seq = self.seq.lock().await;
+        let (rollout, calls) = self.take(active_rollout)?;
+        *seq += 1;
+
+        let report = CallReport { ns: self.ns.clone(), rollout, process: self.process, seq: *seq, calls };
+        Some(match timeout(REPORT_TIMEOUT, self.client.report_calls(&report)).await {
+            Ok(Err(error)) if !error.is_retryable() => {
+                tracing::warn!(namespace = %self.ns, %error, "the rollout does not learn the outcomes of calls");
+                REJECTED_PAUSE
+            }
+            _ => REPORT_INTERVAL,
+        })
     }
 
     /// Returns the contents of the next report, if it has any.

@@ -28,6 +28,7 @@ use follow::{Follower, State};
 const PATIENCE: Duration = Duration::from_millis(4_500);
 /// Without a state after this time, the members are also asked for a stale one.
 const LATE_AFTER: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Client {
     /// Follows a namespace in a background task, until the result and all its clones are dropped.
@@ -59,19 +60,19 @@ impl Client {
         let fallback_at = Instant::now() + PATIENCE.min(timeout);
         let (sender, state) = channel(State::default());
         let usage = Sender::default();
+        let calls = Arc::new(CallCounter::new(self.clone(), namespace.clone()));
         let follower = Follower { namespace, sender, usage: usage.clone(), late_at, fallback_at };
 
-        let calls = Arc::new(CallCounter::default());
         let stop = CancellationToken::new();
-        let task = run(self.clone(), follower, [feed, stale], Arc::clone(&calls));
+        let task = run(follower, [feed, stale], Arc::clone(&calls));
         tokio::spawn(stop.clone().run_until_cancelled_owned(task));
         Ok(Discovery { state, usage, calls, timeout, fallback_at, _stop: Arc::new(stop.drop_guard()) })
     }
 }
 
-async fn run(client: Client, follower: Follower, [feed, stale]: [Watch; 2], calls: Arc<CallCounter>) {
+async fn run(follower: Follower, [feed, stale]: [Watch; 2], calls: Arc<CallCounter>) {
     let active_rollout = || Some(follower.sender.borrow().view.as_ref()?.active_rollout()?.id);
-    tokio::join!(follower.run(feed, stale), calls.report(&client, &follower.namespace, active_rollout));
+    tokio::join!(follower.run(feed, stale), calls.keep_reporting(active_rollout));
 }
 
 /// A live view of a namespace. No error empties it: while the registry is down, it keeps the last state.
@@ -144,6 +145,13 @@ impl Discovery {
         self.note_use(|known| ViewUse { calls: true, ..known });
         let view = self.view()?;
         Some(self.calls.begin(view.pick()?, method, view.active_rollout()))
+    }
+
+    /// Reports the latest calls now, and takes at most a second. A program that exits without this loses its last second of calls,
+    /// often with the failure that ended it.
+    pub async fn flush(&self) {
+        let report = self.calls.report(|| Some(self.view()?.active_rollout()?.id));
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, report).await;
     }
 
     fn note_use(&self, change: fn(ViewUse) -> ViewUse) {

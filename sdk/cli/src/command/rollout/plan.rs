@@ -44,7 +44,7 @@ pub(super) fn describe_steps(steps: &Steps, settings: &RolloutSettings, traffic:
         None if settings.manual => {
             "`rollout promote` ends each step; after the last one, the new version gets 100%".to_owned()
         }
-        None => "without requests, the rollout cannot finish".to_owned(),
+        None => "without requests or reported direct calls, the rollout cannot finish".to_owned(),
     });
 
     let has_requests = traffic.requests_per_second > 0.0;

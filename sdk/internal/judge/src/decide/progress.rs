@@ -1,5 +1,6 @@
 //! Describes in words the evidence that a step has, and what it still lacks.
 
+use kenger_types::Share;
 use kenger_types::outcome::{Counter, Counts};
 use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::Rollout;
@@ -22,12 +23,7 @@ pub(crate) fn explain(analysis: &Analysis, lack: &Lack, seen: &Observation<'_>) 
 
     let (reason, detail) = match lack {
         Lack::Successes { counted, needed } => {
-            let mut reason = reason::few_successes(to, *needed);
-            if !analysis.ledger.has_gateways() {
-                reason = reason::skip_small_steps(reason);
-            } else if seen.options.checks.is_empty() {
-                reason = reason::add_check(reason);
-            }
+            let reason = with_remedy(reason::few_successes(to, *needed), analysis, seen);
             return (reason, reason::needs_more_successes(summary, needed - counted));
         }
         Lack::Outcomes => (reason::unreported_calls(seen.name), summary),
@@ -50,6 +46,15 @@ pub(crate) fn explain(analysis: &Analysis, lack: &Lack, seen: &Observation<'_>) 
     };
     let verdict = reason::explained(reason.clone(), detail);
     (reason, verdict)
+}
+
+fn with_remedy(few_successes: Reason, analysis: &Analysis, seen: &Observation<'_>) -> Reason {
+    match analysis.ledger.has_gateways() {
+        true if seen.options.checks.is_empty() => reason::add_check(few_successes),
+        false if seen.rollout.settings.quiet_ok => reason::quiet_ok_needs_gateway(few_successes),
+        false if seen.rollout.share < Share::percent(25) => reason::skip_small_steps(few_successes),
+        _ => few_successes,
+    }
 }
 
 /// Returns, for example, `v2: 846 of 850 requests succeeded; v1: 15382 of 15398`.

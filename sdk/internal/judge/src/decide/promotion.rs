@@ -122,6 +122,8 @@ pub(crate) fn lack(ledger: &Ledger, seen: &Observation<'_>) -> Option<Lack> {
         return test.checks().filter(|_| has_checks);
     }
 
+    // It relies on health checks, which only gateways make.
+    let quiet_ok = rollout.settings.quiet_ok && ledger.has_gateways();
     let is_waived = rollout.settings.quiet_ok || rollout.settings.manual || !options.queries.is_empty();
     if seen.reports.has_unreported_calls && !ledger.has_clients() && !is_waived {
         return Some(Lack::Outcomes);
@@ -133,10 +135,8 @@ pub(crate) fn lack(ledger: &Ledger, seen: &Observation<'_>) -> Option<Lack> {
             Some(Lack::Clients)
         }
         // Checks stand in for traffic that is too thin, but never outvote it.
-        Some(Lack::Successes { .. })
-            if (has_checks || rollout.settings.quiet_ok) && test.is_thin() && test.looks_fine() =>
-        {
-            test.checks().filter(|_| !rollout.settings.quiet_ok)
+        Some(Lack::Successes { .. }) if (has_checks || quiet_ok) && test.is_thin() && test.looks_fine() => {
+            test.checks().filter(|_| !quiet_ok)
         }
         // More clients must not make a rollout slower than none.
         Some(Lack::Confidence) if is_auto && has_checks && test.looks_fine() => test.checks(),

@@ -269,6 +269,7 @@ impl Watch {
                     None if seen.reports.silent > 0 || self.unmeasured > 0 || self.down > 0 => {
                         Finding::Incomplete
                     }
+                    None if seen.reports.is_canary_starting => Finding::Incomplete,
                     None => finding,
                 }
             }
@@ -348,8 +349,8 @@ impl Watch {
 
         let independent = &self.analysis.ledger.cohorts.get(&INDEPENDENT)?.reported;
         let expected = independent.requests() * f64::from(rollout.share.get()) / f64::from(Share::ALL.get());
-        let is_unserved =
-            expected >= UNSERVED_MIN && independent.canary.is_zero() && self.analysis.gaps.is_empty();
+        let is_explained = !self.analysis.gaps.is_empty() || seen.reports.is_canary_starting;
+        let is_unserved = expected >= UNSERVED_MIN && independent.canary.is_zero() && !is_explained;
         is_unserved.then(|| reason::no_requests(to, rollout.share))
     }
 }

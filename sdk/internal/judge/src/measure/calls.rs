@@ -6,13 +6,14 @@ use kenger_types::calls::{CallGroup, CallReport, Method};
 use kenger_types::outcome::{Counter, Counts, LATENCY_BOUNDS, Outcome};
 use kenger_types::rollout::Rollout;
 use kenger_types::step_report::{CohortCounts, PathCounts, StepReport};
-use kenger_types::{ProcessId, Revision};
+use kenger_types::{NodeId, ProcessId, Revision};
 use serde::{Deserialize, Serialize};
 
 use super::add_detail;
 use super::cohort::INDEPENDENT;
 use super::meter::HANGING;
-use crate::{Arm, add_example};
+use super::observation::{OnlineNode, StepReports};
+use crate::{Arm, DEAD_SECONDS, add_example};
 
 /// Stands for all callers among the processes of gateways.
 pub(crate) const CALLERS: ProcessId = ProcessId(u128::MAX);
@@ -32,6 +33,19 @@ pub struct CallLedger {
     seconds: u32,
     ended: Sums,
     processes: BTreeMap<ProcessId, Process>,
+    startup: Startup,
+}
+
+/// Many programs register before they listen, and no health check keeps callers away meanwhile. So while the canary has a new node,
+/// a refused connection does not count if the caller has turned to another node.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+struct Startup {
+    newest_node: Option<NodeId>,
+    seconds_left: u32,
+    /// Such calls since the last look, which may not have known their node.
+    rerouted: Vec<CallGroup>,
+    /// Some have not counted.
+    has_excused: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -57,6 +71,7 @@ impl CallLedger {
             seconds: 0,
             ended: Sums::default(),
             processes: BTreeMap::new(),
+            startup: Startup::default(),
         }
     }
 
@@ -81,6 +96,9 @@ impl CallLedger {
         let mut in_flight = Vec::new();
         for group in report.calls.iter().filter(|group| group.step <= rollout.step) {
             match group.outcome {
+                Some(_) if group.rerouted && group.version == Arm::Canary => {
+                    self.startup.rerouted.push(*group)
+                }
                 Some(_) => self.ended.add(group),
                 None => in_flight.push(*group),
             }
@@ -88,11 +106,12 @@ impl CallLedger {
         self.processes.insert(report.process, Process { seq: report.seq, silence: 0, in_flight });
     }
 
-    /// Returns all calls so far. Must be called once a second.
-    pub fn look(&mut self, rollout: &Rollout) -> StepReport {
+    /// Adds all calls so far to the reports of gateways. Must be called once a second.
+    pub fn look(&mut self, rollout: &Rollout, canary: &[OnlineNode], reports: &mut StepReports) {
         let is_same_step = std::mem::replace(&mut self.step, rollout.step) == rollout.step;
         self.seconds = if is_same_step { self.seconds.saturating_add(1) } else { 1 };
         self.age_processes();
+        self.startup.look(rollout, canary).iter().for_each(|group| self.ended.add(group));
 
         let mut sums = self.ended.clone();
         self.processes.values().flat_map(|process| &process.in_flight).for_each(|group| sums.add(group));
@@ -100,7 +119,8 @@ impl CallLedger {
         let mut report = StepReport::new(self.rollout, self.step, self.seconds);
         report.cohorts.extend(sums.cohort(self.step));
         report.paths = sums.methods.into_values().collect();
-        report
+        reports.calls = Some(report);
+        reports.is_canary_starting = self.startup.has_excused;
     }
 
     /// A server kills a worker whose call hangs, so such a call remains as abandoned. A younger one has probably just ended unreported.
@@ -117,6 +137,23 @@ impl CallLedger {
             }
             process.silence <= REMEMBERED_SECONDS
         });
+    }
+}
+
+impl Startup {
+    /// Returns the rerouted calls that count.
+    fn look(&mut self, rollout: &Rollout, canary: &[OnlineNode]) -> Vec<CallGroup> {
+        let newest_node = canary.iter().map(|node| node.id).max();
+        self.seconds_left = self.seconds_left.saturating_sub(1);
+        if newest_node > self.newest_node {
+            self.newest_node = newest_node;
+            self.seconds_left = rollout.settings.warm_up_seconds.max(DEAD_SECONDS);
+        }
+
+        let rerouted = std::mem::take(&mut self.rerouted);
+        let is_starting = self.seconds_left > 0;
+        self.has_excused = is_starting && (self.has_excused || !rerouted.is_empty());
+        if is_starting { Vec::new() } else { rerouted }
     }
 }
 

@@ -22,6 +22,8 @@ pub struct StepReports {
     pub steps: Vec<(ProcessId, StepReport)>,
     /// The sum of all direct callers, if any can report. It says nothing about the health of nodes.
     pub calls: Option<StepReport>,
+    /// A new node of the canary has refused direct calls, which does not count yet.
+    pub is_canary_starting: bool,
     /// Some direct callers report nothing.
     pub has_unreported_calls: bool,
     /// The number of gateways that find a node unhealthy.

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use fastrand::Rng;
-use kenger_judge::{Arm, CallLedger, Watch};
+use kenger_judge::{Arm, CallLedger, StepReports, Watch};
 use kenger_types::calls::{CallGroup, CallReport, Method};
 use kenger_types::outcome::Outcome;
-use kenger_types::rollout::RolloutState::{Blocked, Done, RolledBack};
+use kenger_types::rollout::RolloutState::{Blocked, Done, RolledBack, Running};
 use kenger_types::rollout::Steps;
 use kenger_types::{ProcessId, Share};
 
@@ -25,6 +25,8 @@ struct Callers {
     fault: fn(usize, Arm, Method) -> Option<u16>,
     /// The fraction of the reports that get lost, and of those that arrive twice.
     unreliability: f64,
+    /// The fraction of the canary's calls whose node refuses the connection.
+    refusing: f64,
     /// The calls that the canary has failed.
     failures: u32,
 }
@@ -47,6 +49,7 @@ fn world(rate: u32, processes: usize, service: Service, defect: Defect, seed: u6
         workload: Workload::new(Clients::Random, service, defect, &mut random),
         fault: |_, _, _| None,
         unreliability: 0.0,
+        refusing: 0.0,
         failures: 0,
     };
 
@@ -95,10 +98,23 @@ fn call(world: &mut World<Callers>, began: f64) {
     let method = if random.f64() < 0.05 { Method::Post } else { Method::Get };
     request.forced_status = (callers.fault)(number, version, method);
 
-    let response = callers.workload.respond(&request, version, rollout.is_last_step(), random);
+    let mut response = callers.workload.respond(&request, version, rollout.is_last_step(), random);
+    let rerouted = version == Arm::Canary && callers.refusing > 0.0 && random.f64() < callers.refusing;
+    if rerouted {
+        response =
+            Response { outcome: Outcome::NoResponse, status: None, latency: 0.0, body: 0.0, ..response };
+    }
     callers.failures += u32::from(version == Arm::Canary && response.outcome == Outcome::ServerError);
-    let group =
-        CallGroup { step: rollout.step, version, method, outcome: None, status: None, latency: 0, count: 1 };
+    let group = CallGroup {
+        step: rollout.step,
+        version,
+        method,
+        outcome: None,
+        status: None,
+        latency: 0,
+        rerouted,
+        count: 1,
+    };
     callers.processes[number].unreported.push((group, began, response));
 }
 
@@ -176,6 +192,42 @@ fn a_canary_that_hangs_or_fails_a_rare_method_is_not_released() {
 }
 
 #[test]
+fn a_new_node_has_time_to_listen() {
+    let start = |refusing| {
+        let mut world = world(50, 5, Service::Fast, Defect::None, 1);
+        world.rollout.steps = "25,100".parse().unwrap();
+        world.workload.refusing = refusing;
+        world
+    };
+
+    let mut slow = start(1.0);
+    assert_eq!(slow.run(15), Running, "{slow}");
+    slow.workload.refusing = 0.0;
+    assert_eq!(slow.run(30), Running, "{slow}");
+    slow.canary_nodes += 1;
+    slow.workload.refusing = 0.5;
+    assert_eq!(slow.run(15), Running, "{slow}");
+    slow.workload.refusing = 0.0;
+    assert_eq!(slow.run(HOUR), Done, "{slow}");
+
+    let mut dead = start(1.0);
+    assert_eq!(dead.run(30), RolledBack, "{dead}");
+
+    let mut half_dead = start(0.5);
+    half_dead.rollout.settings.step_seconds = 1;
+    half_dead.rollout.settings.bake_seconds = 1;
+    assert_eq!(half_dead.run(30), RolledBack, "{half_dead}");
+}
+
+#[test]
+fn quiet_ok_releases_nothing_whose_health_nobody_checks() {
+    let mut world = world(0, 1, Service::Fast, Defect::None, 1);
+    world.rollout.settings.quiet_ok = true;
+    assert_eq!((world.run(HOUR), world.rollout.step), (Blocked, 1), "{world}");
+    assert!(world.rollout.reason.contains("no effect without a gateway"), "{world}");
+}
+
+#[test]
 #[ignore = "slow; see `cargo xtask test NAME`"]
 fn no_good_release_is_rolled_back() {
     let mut unfinished = Vec::new();
@@ -202,6 +254,7 @@ fn hanging_report(world: &World<Callers>, seq: u64, seconds: u64) -> CallReport 
         outcome: None,
         status: None,
         latency,
+        rerouted: false,
         count: 1,
     };
     let calls = vec![call, CallGroup { outcome: Some(Outcome::Success), ..call }];
@@ -224,7 +277,9 @@ fn a_report_counts_once_and_only_a_hanging_call_outlasts_its_process() {
         ledger.record(&world.rollout, &hanging_report(&world, seq, seconds));
     }
     let mut look = || {
-        let canary = ledger.look(&world.rollout).cohorts.remove(0).canary;
+        let mut reports = StepReports::default();
+        ledger.look(&world.rollout, &[], &mut reports);
+        let canary = reports.calls.unwrap().cohorts.remove(0).canary;
         [Requests, Ended(Outcome::Success), Ended(Outcome::Abandoned)].map(|counter| canary.get(counter))
     };
 

@@ -214,7 +214,6 @@ impl<T: Traffic> World<T> {
 
     fn look(&mut self) -> Option<Decision> {
         let mut reports = StepReports { reporting: self.gateways.len() as u32, ..StepReports::default() };
-        reports.calls = self.calls.as_mut().map(|calls| calls.look(&self.rollout));
         reports.unhealthy = self.unhealthy.iter().map(|node| (NodeId(*node), 2)).collect();
         let canary = 0..self.canary_nodes;
         let stable = FIRST_STABLE_NODE..FIRST_STABLE_NODE + self.stable_nodes;
@@ -230,10 +229,12 @@ impl<T: Traffic> World<T> {
             report.stable_health = health(&stable);
             reports.steps.push((ProcessId(process), report));
         }
+        let node = |number: u64| OnlineNode { id: NodeId(number), address: number.to_string(), weight: 100 };
+        let canary = Vec::from_iter(canary.map(node));
+        self.calls.iter_mut().for_each(|calls| calls.look(&self.rollout, &canary, &mut reports));
         (self.edit_reports)(&mut reports);
 
         let name = &"web".parse().unwrap();
-        let node = |number: u64| OnlineNode { id: NodeId(number), address: number.to_string(), weight: 100 };
         let assessment = self.watch.look(Observation {
             name,
             rollout: &self.rollout,
@@ -241,7 +242,7 @@ impl<T: Traffic> World<T> {
             is_sticky: self.workload.is_sticky(),
             is_auto: self.is_auto,
             reports,
-            canary: canary.map(node).collect(),
+            canary,
             stable: stable.map(node).collect(),
             canary_start_seconds: self.start_seconds,
             stable_start_seconds: self.start_seconds,

@@ -36,6 +36,9 @@ reasons! {
     skip_small_steps(reason: Reason)
         "{reason}; with few calls, start the rollout with `--steps 25,100`",
         "{reason}；调用较少时，请在发布时加上 `--steps 25,100`";
+    quiet_ok_needs_gateway(reason: Reason)
+        "{reason}; `--quiet-ok` has no effect without a gateway, which checks the nodes' health",
+        "{reason}；没有网关检查节点的健康状况时，`--quiet-ok` 不起作用";
     unreported_calls(ns: Text)
         "{ns} has direct callers that report no outcomes, and no gateway sees client requests, so nothing shows that their calls \
          work; make the calls with the SDK's `session()` or `call()` and a `register` token, add a `--query`, end each step with \
