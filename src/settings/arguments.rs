@@ -114,6 +114,7 @@ fn unknown_variables() -> Vec<String> {
     known.extend(all.into_iter().flatten().map(|setting| setting.variable));
     // A variable of `kengerctl`.
     known.insert("KENGER_CONTEXT".to_owned());
+    known.insert(kenger_types::trust::variable::RUN_REGISTRY.to_owned());
     // A variable of the Python SDK, which `kenger run` passes to its program.
     known.insert("KENGER_CACHE_DIR".to_owned());
     // The units of `kenger deploy` set it for workers.

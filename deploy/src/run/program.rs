@@ -1,6 +1,5 @@
 //! The user's program. It runs as a job does in a shell: in a process group of its own, which can get the terminal.
 
-use std::env;
 use std::ffi::{CString, OsString};
 use std::fs::File;
 use std::io;
@@ -28,7 +27,6 @@ use crate::run::config::RunConfig;
 
 /// systemd's variables that name the process which may use its sockets and its watchdog; see `sd_listen_fds(3)`.
 const PID_VARIABLES: [&str; 2] = ["LISTEN_PID", "WATCHDOG_PID"];
-const ENDPOINTS_VARIABLE: &str = "KENGER_ENDPOINTS";
 
 pub(super) struct Program {
     /// Also the id of its process group.
@@ -73,10 +71,10 @@ impl Program {
             hand_over_pid_variable(&mut command, name)?;
         }
         hand_over_trust(&mut command, &config.credentials)?;
-        // Otherwise, `kengerctl config exec` would read the configuration of whichever cluster is its default.
-        if config.names_registry && env::var_os(ENDPOINTS_VARIABLE).is_none() {
+        // Otherwise, `kengerctl config exec` could give the program the configuration of another cluster.
+        if config.names_registry {
             let endpoints = Vec::from_iter(config.registry.iter().map(ToString::to_string));
-            set_variable(&mut command, ENDPOINTS_VARIABLE, Some(endpoints.join(",").into()))?;
+            set_variable(&mut command, variable::RUN_REGISTRY, Some(endpoints.join(",").into()))?;
         }
         if let Some(port) = port.filter(|port| port.is_chosen()) {
             set_variable(&mut command, "PORT", Some(port.number.to_string().into()))?;

@@ -32,6 +32,8 @@ pub mod variable {
     pub const TOKEN: &str = "KENGER_TOKEN";
     /// A file with the token.
     pub const TOKEN_FILE: &str = "KENGER_TOKEN_FILE";
+    /// The members that `kenger run` registers its program with. Only `kengerctl config exec` reads it.
+    pub const RUN_REGISTRY: &str = "KENGER_RUN_REGISTRY";
     /// Comma-separated pins.
     pub const PIN: &str = "KENGER_PIN";
     /// A file with pins.

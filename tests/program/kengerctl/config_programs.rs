@@ -55,12 +55,17 @@ async fn exec_reads_the_registry_of_its_kenger_run() {
     let cluster = Cluster::start(1).await;
     cluster.json("config set shop.db staging").await;
 
-    let mut run = Command::from(kenger());
-    run.args(["run", "--ns", "shop", "--host", "127.0.0.1", "--port", "auto", "--registry"]);
-    run.args([&cluster.api_address(1).to_string(), "--", env!("CARGO_BIN_EXE_kengerctl")]);
-    run.args(["config", "exec", "shop.", "--", "printenv", "DB"]).env("KENGER_TOKEN", TOKEN);
-    let output = run.output().await.unwrap();
-    assert_eq!(text(&output.stdout), "staging\n", "{}", text(&output.stderr));
+    for other in [None, Some(free_address().to_string())] {
+        let mut run = Command::from(kenger());
+        run.args(["run", "--ns", "shop", "--host", "127.0.0.1", "--port", "auto", "--registry"]);
+        run.args([&cluster.api_address(1).to_string(), "--", env!("CARGO_BIN_EXE_kengerctl")]);
+        run.args(["config", "exec", "shop.", "--", "sh", "-c", "echo $DB,$KENGER_ENDPOINTS"]);
+        run.env("KENGER_TOKEN", TOKEN).envs(other.iter().map(|address| ("KENGER_ENDPOINTS", address)));
+
+        let output = run.output().await.unwrap();
+        let expected = format!("staging,{}\n", other.unwrap_or_default());
+        assert_eq!(text(&output.stdout), expected, "{}", text(&output.stderr));
+    }
 }
 
 #[tokio::test]
@@ -170,6 +175,8 @@ async fn a_mistake_leaves_the_file_as_it_is() {
         (format!("shop. --output shop.json --token {}", created["token"].as_str().unwrap()), 77),
         ("shop. --output .env".to_owned(), 1),
         ("shop. --output own.json".to_owned(), 1),
+        ("--output own.json".to_owned(), 64),
+        ("shop --output own.json".to_owned(), 64),
         ("shop. --output shop.pid".to_owned(), 1),
         ("shop. --output link.json".to_owned(), 1),
         ("shop. --output missing/shop.json".to_owned(), 1),

@@ -123,7 +123,10 @@ fn condition(text: &str) -> Result<(ConfigKey, Revision), Invalid> {
 fn variable_prefix(text: &str) -> Result<KeyPrefix, Invalid> {
     let prefix: KeyPrefix = parse::trim(text).parse()?;
     if prefix.as_str().ends_with(char::is_alphanumeric) {
-        return Err(Invalid(format!("the prefix must end with a separator, as in \"{}.\"", prefix.as_str())));
+        return Err(Invalid(format!(
+            "the prefix must end with a separator, as in \"{0}.\" or \"{0}/\"",
+            prefix.as_str()
+        )));
     }
     Ok(prefix)
 }

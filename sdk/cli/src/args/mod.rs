@@ -28,9 +28,9 @@ use std::time::Duration;
 use clap::builder::{EnumValueParser, TypedValueParser};
 use clap::{ArgAction, Args, Parser, Subcommand};
 use clap_complete::Shell;
-use kenger_sdk::{Client, Credentials};
+use kenger_sdk::{Client, Credentials, Endpoint};
 use kenger_types::audit::Reason;
-use kenger_types::{Invalid, NamespaceName, Revision, parse};
+use kenger_types::{Invalid, NamespaceName, Revision, parse, trust};
 
 use crate::context::{Context, Contexts};
 use crate::error::{CommandError, EXIT_CODES};
@@ -146,6 +146,18 @@ impl Global {
         Ok(client)
     }
 
+    /// Turns to the cluster of a surrounding `kenger run`, unless an option or a named context says otherwise, or it is the chosen one anyway.
+    pub(crate) fn follow_kenger_run(&mut self) {
+        let Some(listed) = variable(trust::variable::RUN_REGISTRY) else { return };
+        let of_run = Vec::from_iter(parse::items(&listed).map(str::to_owned));
+        let is_of_run =
+            |text: &String| text.parse::<Endpoint>().is_ok_and(|it| of_run.contains(&it.to_string()));
+        let is_chosen = self.connection().is_ok_and(|(endpoints, _)| endpoints.iter().any(is_of_run));
+        if self.endpoints.is_empty() && self.context_name().is_none() && !is_chosen {
+            self.endpoints = vec![of_run];
+        }
+    }
+
     pub(crate) fn credentials(&self) -> Result<Credentials, CommandError> {
         Ok(self.connection()?.1)
     }
@@ -153,7 +165,7 @@ impl Global {
     /// Returns the endpoints and credentials. The current context applies only if no endpoints are given, so that its token
     /// never goes to another cluster.
     fn connection(&self) -> Result<(Vec<String>, Credentials), Invalid> {
-        if let Some(name) = self.context.clone().or_else(|| variable(CONTEXT_VARIABLE)) {
+        if let Some(name) = self.context_name() {
             let mut context = Contexts::load()?.find(&name)?.clone();
             self.apply_flags(&mut context)?;
             return context.into_parts();
@@ -174,6 +186,10 @@ impl Global {
         let mut context = contexts.find(name)?.clone();
         context.override_with(credentials);
         context.into_parts()
+    }
+
+    fn context_name(&self) -> Option<String> {
+        self.context.clone().or_else(|| variable(CONTEXT_VARIABLE))
     }
 
     /// Overrides a context with the options on the command line.

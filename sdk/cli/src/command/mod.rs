@@ -32,7 +32,7 @@ use std::io::{Write, stdout};
 use kenger_sdk::{Answer, Client, Consistency};
 use kenger_types::{ErrorCode, Namespace, NamespaceName, Revision};
 
-use crate::args::{Cli, Command};
+use crate::args::{Cli, Command, ConfigCommand};
 use crate::error::CommandError;
 use crate::output::Output;
 
@@ -40,12 +40,15 @@ use crate::output::Output;
 const UPDATE_ATTEMPTS_MAX: usize = 16;
 
 /// Runs one command.
-pub(crate) async fn run(cli: Cli, mut program: clap::Command) -> Result<(), CommandError> {
+pub(crate) async fn run(mut cli: Cli, mut program: clap::Command) -> Result<(), CommandError> {
     let output = cli.global.output();
     for warning in &cli.warnings.0 {
         output.remark(&format!("warning: {warning}"));
     }
 
+    if matches!(cli.command, Command::Config(ConfigCommand::Exec(_))) {
+        cli.global.follow_kenger_run();
+    }
     let client = cli.global.client().map(|client| match cli.command {
         // A benchmark acts as services do, and must not fill the audit log.
         Command::Bench(_) => client,

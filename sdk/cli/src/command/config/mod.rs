@@ -67,6 +67,12 @@ async fn follow(client: &Client, args: ConfigWatchArgs, output: Output) -> Resul
         Some(Destination::File(_)) if since.is_some() || count.is_some() => {
             usage("--since and --count do not apply to a file; remove them")
         }
+        // Only such a prefix tells this command's file from any other JSON object.
+        Some(Destination::File(_))
+            if !options.config_prefix.ends_with(|last: char| !last.is_alphanumeric()) =>
+        {
+            usage("a file needs a prefix that ends with a separator, such as \"shop.\"")
+        }
         Some(Destination::File(path)) => {
             values_file::keep(client, options, &path, then.as_deref(), output).await
         }
