@@ -65,6 +65,22 @@ impl FromStr for ValueType {
     }
 }
 
+/// Returns the value that a user means by this text. [`ConfigValue::new`] converts a string to any type but JSON.
+///
+/// # Errors
+/// The type is JSON, and the text is not, is too large, or cannot be read without loss.
+pub fn typed_value(value_type: ValueType, text: String) -> Result<Value, Invalid> {
+    if value_type != ValueType::Json {
+        return Ok(Value::String(text));
+    }
+
+    let json = parse::trim(&text);
+    parse::check_json_size(json)?;
+    let value =
+        serde_json::from_str(json).map_err(|error| Invalid(format!("the value is not JSON: {error}")))?;
+    parse::check_lossless(json).map(|()| value)
+}
+
 /// A value that fits its type, as members store it. The JSON is kept as text, so that equal values have equal bytes on
 /// all members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

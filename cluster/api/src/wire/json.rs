@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 
-use kenger_types::parse::{check_integers, check_json_item_sizes, check_json_size, decode, lenient};
+use kenger_types::parse::{
+    check_json_item_sizes, check_json_size, check_lossless, check_unique_keys, decode, lenient,
+};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -28,12 +30,12 @@ fn parse_items<T: DeserializeOwned>(bytes: &[u8], item_depth: usize) -> Result<T
     check_json_item_sizes(&text, item_depth).map_err(|error| HttpError::invalid("", error))?;
 
     let parsed = parse_strictly(&text).or_else(|error| parse_leniently(&text, error))?;
-    check_integers(&text).map_err(|error| HttpError::invalid("", error))?;
+    check_lossless(&text).map_err(|error| HttpError::invalid("", error))?;
     Ok(parsed)
 }
 
 /// As [`parse`], but saves an allocation for each key of a valid body. That compiles one more parser of `T`, which must not
-/// have a field for any JSON value, or a list of objects without required fields: neither integers nor the size are checked.
+/// have a field for any JSON value, or a list of objects without required fields: neither losses nor the size are checked.
 pub(crate) fn parse_fast<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, HttpError> {
     serde_json::from_str(&object_text(bytes)?).or_else(|_| parse(bytes))
 }
@@ -68,10 +70,8 @@ fn parse_leniently<T: DeserializeOwned>(text: &str, first: HttpError) -> Result<
 fn value_with_unique_keys(text: &str) -> Option<Value> {
     // A batch may be too large for one tree.
     check_json_size(text).ok()?;
-    let value: Value = serde_json::from_str(text).ok()?;
-    // Of a repeated key, `Value` keeps only one entry, and so one colon.
-    let has_repeated_key = text.matches(':').count() > value.to_string().matches(':').count();
-    (!has_repeated_key).then_some(value)
+    check_unique_keys(text).ok()?;
+    serde_json::from_str(text).ok()
 }
 
 fn explain(error: &PathError) -> HttpError {
@@ -248,6 +248,12 @@ mod tests {
     fn a_byte_order_mark_is_ignored() {
         let body = concat!('\u{feff}', r#"{"ns":"a","host":"h","port":1}"#);
         assert_eq!(parse::<NodeRegister>(body.as_bytes()).unwrap().port.get(), 1);
+    }
+
+    #[test]
+    fn a_value_must_not_repeat_a_key() {
+        let body = r#"{"key":"k","value_type":"json","value":[{"a":1,"a":2}]}"#;
+        assert!(wrong::<ConfigAdd>(body).1.contains(r#"the key "a" twice"#));
     }
 
     #[test]

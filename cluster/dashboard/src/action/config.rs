@@ -1,7 +1,7 @@
 //! Adds, edits and deletes configuration entries.
 
 use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate, path};
-use kenger_types::config::{ConfigEntry, ConfigValue, ValueType};
+use kenger_types::config::{ConfigEntry, ConfigValue, ValueType, typed_value};
 use kenger_types::{ConfigKey, Description, Invalid, Revision};
 use maud::html;
 use serde_json::Value;
@@ -36,13 +36,7 @@ impl Draft {
 
     fn parse(&self) -> Result<(ValueType, Description, Value), Invalid> {
         let value_type = self.value_type.parse()?;
-        let value = match value_type {
-            ValueType::Json => {
-                kenger_types::parse::check_json_size(&self.text)?;
-                serde_json::from_str(&self.text).map_err(|error| Invalid(format!("JSON: {error}")))?
-            }
-            _ => Value::from(self.text.as_str()),
-        };
+        let value = typed_value(value_type, self.text.clone())?;
         Ok((value_type, self.description.parse()?, ConfigValue::new(value_type, &value)?.value()))
     }
 }

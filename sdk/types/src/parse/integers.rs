@@ -11,7 +11,7 @@ const EXCERPT_CHARS_MAX: usize = 40;
 ///
 /// # Errors
 /// An integer would change. The message quotes it.
-pub fn check_integers(json: &str) -> Result<(), Invalid> {
+pub(super) fn check_integers(json: &str) -> Result<(), Invalid> {
     let mut rest = json;
     while let Some(start) = rest.find(|it: char| matches!(it, '"' | '-' | '0'..='9')) {
         rest = &rest[start..];

@@ -21,6 +21,7 @@ mod json;
 mod json_size;
 mod lenient;
 mod list;
+mod lossless;
 mod scalar;
 mod token;
 
@@ -30,10 +31,10 @@ pub use duration::{duration, seconds};
 pub use file::{
     FILE_MAX_BYTES, decode, line_at, pem, read_bytes, read_bytes_up_to, read_pem, read_text, syntax_error,
 };
-pub use integers::check_integers;
 pub(crate) use json::{json_scalar, json_string, unquoted};
 pub use json_size::{check_json_item_sizes, check_json_size};
 pub use lenient::lenient;
 pub use list::{items, list, pairs};
+pub use lossless::{check_lossless, check_unique_keys};
 pub use scalar::{boolean, integer, is_keyword, keyword, size, trim};
 pub use token::{TOKEN_MAX_BYTES, token, token_file};

@@ -5,10 +5,9 @@ use std::path::Path;
 
 use kenger_sdk::Client;
 use kenger_types::api::{ConfigBatch, ConfigPut, ConfigRemoval};
-use kenger_types::config::{ConfigValue, ValueType};
+use kenger_types::config::{ConfigValue, ValueType, typed_value};
 use kenger_types::limits::BATCH_BODY_MAX_BYTES;
 use kenger_types::{Invalid, parse};
-use serde_json::Value;
 
 use crate::args::ConfigBatchArgs;
 use crate::error::CommandError;
@@ -44,7 +43,7 @@ fn read(file: &Path) -> Result<ConfigBatch, Invalid> {
         }
         parse::check_json_item_sizes(&text, 2)?;
         let batch = serde_json::from_str(&text).map_err(|error| Invalid(error.to_string()))?;
-        parse::check_integers(&text).map(|()| batch)
+        parse::check_lossless(&text).map(|()| batch)
     };
     parse().map_err(|error| Invalid(format!("{}: {error}", input::name(file))))
 }
@@ -71,15 +70,4 @@ async fn from_flags(client: &Client, args: ConfigBatchArgs) -> Result<ConfigBatc
         *condition = Some(revision);
     }
     Ok(batch)
-}
-
-/// Returns the value that a user means by this text. [`ConfigValue::new`] converts a string to any type but JSON.
-pub(super) fn typed_value(value_type: ValueType, text: String) -> Result<Value, Invalid> {
-    if value_type != ValueType::Json {
-        return Ok(Value::String(text));
-    }
-    parse::check_json_size(&text)?;
-    let value = serde_json::from_str(parse::trim(&text))
-        .map_err(|error| Invalid(format!("the value is not JSON: {error}")))?;
-    parse::check_integers(&text).map(|()| value)
 }

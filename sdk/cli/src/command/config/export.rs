@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use kenger_sdk::Client;
 use kenger_types::api::ConfigPut;
-use kenger_types::config::{ConfigEntry, ConfigValue, ValueType};
+use kenger_types::config::{ConfigEntry, ConfigValue, ValueType, typed_value};
 use kenger_types::token::KeyPrefix;
 use kenger_types::{ConfigKey, Description, Invalid};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use toml::Value as Toml;
 
-use super::batch::typed_value;
 use super::selection;
 use crate::document;
 use crate::error::CommandError;

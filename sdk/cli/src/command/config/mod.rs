@@ -11,7 +11,7 @@ use std::path::Path;
 
 use kenger_sdk::{Client, ConfigQuery, WatchOptions};
 use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate};
-use kenger_types::config::{ConfigEntry, ValueType};
+use kenger_types::config::{ConfigEntry, ValueType, typed_value};
 use kenger_types::limits::{CONFIG_MAX_ENTRIES, CONFIG_VALUE_MAX_BYTES};
 use kenger_types::token::KeyPrefix;
 use kenger_types::{ConfigKey, Revision};
@@ -100,7 +100,7 @@ async fn set(client: &Client, args: ConfigSetArgs, output: Output) -> Result<(),
     };
     let before = find(client, &key, false, output).await?;
     let value_type = value_type.or(before.as_ref().map(|entry| entry.value_type)).unwrap_or(ValueType::Str);
-    let value = batch::typed_value(value_type, text)?;
+    let value = typed_value(value_type, text)?;
     let entry = match (before, condition.if_revision) {
         (Some(_), if_revision) => {
             let (key, value, value_type) = (Some(key), Some(value), Some(value_type));

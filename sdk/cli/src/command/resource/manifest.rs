@@ -41,6 +41,7 @@ pub(super) fn parse(text: &str) -> Result<Manifest, Invalid> {
     }
 
     parse::check_json_item_sizes(text, 1)?;
+    parse::check_lossless(text)?;
     let entries: Vec<JsonEntry> = serde_json::from_str(text).map_err(|error| Invalid(error.to_string()))?;
     let mut manifest = Manifest::new();
     for JsonEntry { kind, name, spec } in entries {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kenger_types::api::ConfigPut;
-use kenger_types::config::{ConfigValue, ValueType};
+use kenger_types::config::{ConfigValue, ValueType, typed_value};
 use kenger_types::parse::env_file::{self, Assignment};
 use kenger_types::token::KeyPrefix;
 use kenger_types::{ConfigKey, Description, Invalid, parse};
@@ -12,7 +12,6 @@ use serde_json::Value;
 
 use super::{Parsed, Stored, consul, nacos};
 use crate::args::ConfigImportArgs;
-use crate::command::config::batch::typed_value;
 use crate::command::config::export;
 use crate::document;
 use crate::output::Output;
@@ -112,7 +111,7 @@ fn json_list(text: &str, stored: &Stored) -> Parsed<Vec<ConfigPut>> {
     }
 
     parse::check_json_item_sizes(text, 1)?;
-    parse::check_integers(text)?;
+    parse::check_lossless(text)?;
     let puts: Vec<ListedPut> = serde_json::from_str(text)?;
     Ok(puts.into_iter().map(|put| put.0).collect())
 }
