@@ -14,7 +14,6 @@ pub mod context;
 mod document;
 mod error;
 mod guesses;
-mod idn;
 mod input;
 mod output;
 mod password_file;
@@ -32,11 +31,12 @@ use error::{CommandError, Exit};
 
 /// What `kenger init`, `join` and `deploy` share with the commands of this crate.
 pub mod shared {
+    pub use kenger_manifest::idn::to_ascii as host_to_ascii;
+
     pub use crate::command::acme::{directory as acme_directory, read_roots as acme_roots};
     pub use crate::command::retry_on_conflict;
     pub use crate::command::rollout::Progress as RolloutProgress;
     pub use crate::error::CommandError;
-    pub use crate::idn::to_ascii as host_to_ascii;
     pub use crate::output::{Table, plain};
 
     /// The commands that only `kenger` has.

@@ -1,10 +1,11 @@
 //! Finds the object of an action, and checks that the viewer may see it.
 
 use kenger_cluster::state::{Command, State as Registry};
+use kenger_manifest::route_name;
 use kenger_page::{Fields, Figures, Preview, Viewer};
 use kenger_types::api::ResourceBatch;
 use kenger_types::policy::Policy;
-use kenger_types::resource::{Kind, ResourceKey};
+use kenger_types::resource::ResourceKey;
 use kenger_types::route::{Restrictions, Route};
 use kenger_types::{ConfigKey, ErrorCode, NamespaceName, Revision};
 
@@ -38,8 +39,7 @@ pub(super) fn preview(
         }
         "route" | "delete-route" => {
             caller.check_unscoped()?;
-            let key = ResourceKey::of::<Route>(name)
-                .and_then(|key| Ok(ResourceKey { name: Route::canonical_name(&key.name)?, ..key }));
+            let key = route_name(name).and_then(|name| ResourceKey::of::<Route>(name.as_str()));
             let record = key.ok().and_then(|key| state.resource_record(&key));
             let current = record.map(|record| caller.route_secrets().view(record));
             kenger_page::resource_action(viewer, current.as_ref(), &has_namespace, &batch_loss, fields)

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kenger_manifest::{normalize_route, route_name, spec_fields};
 use kenger_types::api::{ResourceBatch, ResourceDelete, ResourcePut, path};
 use kenger_types::policy::Policy;
 use kenger_types::resource::{Kind, PublicKind, Resource, ResourceKey, Spec};
@@ -43,10 +44,10 @@ impl Editor<'_> {
 
         let plan = self.check_name(found.is_some()).and_then(|()| {
             let mut spec = parse_toml(text)?;
-            if !target.is_empty() {
-                spec[NAMESPACE] = target.into();
-            }
-            let (mut plan, spec) = self.put::<Route>(self.name(), current, spec, loss)?;
+            self.set_target(&mut spec, target)?;
+            normalize_route(&mut spec)?;
+            let name = route_name(self.name())?;
+            let (mut plan, spec) = self.put::<Route>(name.as_str(), current, spec, loss)?;
             let missing = spec.reference().ok().flatten().filter(|name| !has_namespace(name));
             plan.warnings.extend(missing.map(|name| {
                 say!(
@@ -70,6 +71,22 @@ impl Editor<'_> {
             None => language.of("Add the route", "添加路由").to_owned(),
         };
         Some(Dialog { title, fields, plan })
+    }
+
+    /// Adds the namespace of the field to the options, unless they name another one.
+    fn set_target(&self, options: &mut Value, target: &str) -> Result<(), String> {
+        if target.is_empty() {
+            return Ok(());
+        }
+        if let Some(written) = options.get(NAMESPACE).filter(|written| *written != target) {
+            return Err(say!(
+                self.language,
+                "The options have namespace = {written}, but the field Namespace has {target}. Remove one of them.",
+                "选项中写的是 namespace = {written}，而“命名空间”一栏是 {target}。请删除其中一个。"
+            ));
+        }
+        options[NAMESPACE] = target.into();
+        Ok(())
     }
 
     pub(super) fn delete_route(&self, route: &Resource, loss: Loss<'_>) -> Dialog {
@@ -154,7 +171,7 @@ impl Editor<'_> {
 }
 
 fn normalize<K: Kind>(name: &str, spec: Value) -> Result<(ResourceKey, Spec), Invalid> {
-    let key = ResourceKey::of::<K>(K::canonical_name(&name.parse()?)?.as_str())?;
+    let key = ResourceKey::of::<K>(name)?;
     Ok((key, PublicKind::of::<K>().normalize(&spec.try_into()?)?))
 }
 
@@ -170,9 +187,10 @@ fn parse_toml(text: &str) -> Result<Value, String> {
     if text.len() > TOML_MAX_BYTES {
         return Err(format!("the text must have at most {TOML_MAX_BYTES} bytes, not {}", text.len()));
     }
-    toml::from_str(text).map_err(|error: toml::de::Error| {
-        parse::syntax_error(text, error.span().unwrap_or_default().start, error.message()).to_string()
-    })
+    let table = toml::from_str(text).map_err(|error: toml::de::Error| {
+        parse::syntax_error(text, error.span().unwrap_or_default().start, error.message())
+    })?;
+    Ok(spec_fields(&table)?)
 }
 
 #[cfg(test)]

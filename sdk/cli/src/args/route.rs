@@ -1,13 +1,13 @@
 //! The command `route`.
 
 use clap::{Args, Subcommand};
+use kenger_manifest::idn;
 use kenger_types::route::{GroupName, HeaderName, HeaderValue, Rate, RedirectUrl, RouteKey, Timeout};
 use kenger_types::{ByteSize, Invalid, NamespaceName, parse};
 
 use super::resource::ApplyOptions;
 use super::route_access::AccessFlags;
 use super::values::{Condition, OrDefault, Stale, Switch, WaitOption, or_off};
-use crate::idn;
 
 /// One year, the minimum for the browsers' preload list.
 const HSTS_DEFAULT_SECONDS: u32 = 365 * 86_400;

@@ -25,6 +25,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("kenger-grpc", &[]),
     ("kenger-net", &[]),
     ("kenger-process", &[]),
+    ("kenger-manifest", &["kenger-types"]),
     ("kenger-tls", &["kenger-types"]),
     ("kenger-outbound", &["kenger-net", "kenger-tls", "kenger-types"]),
     ("kenger-judge", &["kenger-types", "kenger-mutant"]),
@@ -41,10 +42,18 @@ const GRAPH: &[(&str, &[&str])] = &[
             "kenger-mutant",
         ],
     ),
-    ("kenger-page", &["kenger-types"]),
+    ("kenger-page", &["kenger-manifest", "kenger-types"]),
     (
         "kenger-api",
-        &["kenger-cluster", "kenger-judge", "kenger-net", "kenger-page", "kenger-process", "kenger-types"],
+        &[
+            "kenger-cluster",
+            "kenger-judge",
+            "kenger-manifest",
+            "kenger-net",
+            "kenger-page",
+            "kenger-process",
+            "kenger-types",
+        ],
     ),
     (
         "kenger-adapters",
@@ -74,7 +83,10 @@ const GRAPH: &[(&str, &[&str])] = &[
             "kenger-mutant",
         ],
     ),
-    ("kengerctl", &["kenger-atomic-file", "kenger-grpc", "kenger-sdk", "kenger-tls", "kenger-types"]),
+    (
+        "kengerctl",
+        &["kenger-atomic-file", "kenger-grpc", "kenger-manifest", "kenger-sdk", "kenger-tls", "kenger-types"],
+    ),
     (
         DEPLOY,
         &["kenger-atomic-file", "kenger-judge", "kenger-net", "kenger-sdk", "kenger-types", "kengerctl"],

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use kenger_types::resource::{Kind, Resource, ResourceKey, ResourceName, Spec};
+use kenger_manifest::{normalize_route, route_name, spec_fields};
+use kenger_types::resource::{Kind, Resource, ResourceKey, Spec};
 use kenger_types::route::Route;
 use kenger_types::{Invalid, parse};
 use serde::Deserialize;
 use toml::{Table, Value};
 
-use crate::{document, idn};
+use crate::document;
 
 /// Fits the largest export, also as UTF-16. TOML repeats a route's name for each of its five tables.
 pub(super) const MAX_BYTES: u64 = 128 << 20;
@@ -71,14 +72,14 @@ fn to_json(kind: &str, name: &str, fields: &Value) -> Result<serde_json::Value, 
     let Value::Table(table) = fields else {
         return Err(Invalid(format!("expected a table of the form [{kind}.NAME]")));
     };
-    table.iter().try_for_each(|(field, value)| check_value(field, value))?;
+    let json = spec_fields(table)?;
 
     // TOML reads [route.shop.example] as a route "shop" that has only the table "example".
     if kind == Route::NAME && table.values().all(Value::is_table) && !name.contains('.') {
         let remedy = "quote a host with dots, as in [route.\"shop.example.com\"]";
         return Err(Invalid(format!("no namespace or redirect; {remedy}")));
     }
-    serde_json::to_value(table).map_err(|error| Invalid(error.to_string()))
+    Ok(json)
 }
 
 /// An error, also that in `fields`, begins with the kind and name.
@@ -90,7 +91,8 @@ fn insert(
 ) -> Result<(), Invalid> {
     let entry = fields.and_then(|mut json| {
         let name = if kind == Route::NAME {
-            normalize_route(name, &mut json)?
+            normalize_route(&mut json)?;
+            route_name(name)?
         } else {
             parse::trim(name).parse()?
         };
@@ -101,29 +103,6 @@ fn insert(
     match manifest.insert(key.clone(), spec) {
         Some(_) => Err(Invalid(format!("{key} occurs twice, perhaps in different spellings; keep one"))),
         None => Ok(()),
-    }
-}
-
-/// Converts hosts to ASCII. Returns the name that the route is stored under, which diffs and `--prune` compare.
-fn normalize_route(name: &str, fields: &mut serde_json::Value) -> Result<ResourceName, Invalid> {
-    if let Some(serde_json::Value::String(url)) = fields.get_mut("redirect") {
-        *url = idn::to_ascii(url)?;
-    }
-    Route::canonical_name(&idn::to_ascii(name)?.parse()?)
-}
-
-/// Rejects values that JSON lacks. `inf` would become `null` and silently unset its field.
-fn check_value(path: &str, value: &Value) -> Result<(), Invalid> {
-    match value {
-        Value::Float(number) if !number.is_finite() => {
-            Err(Invalid(format!("{path}: {value} is not a finite number")))
-        }
-        Value::Datetime(time) => Err(Invalid(format!("{path}: {time} is a TOML date or time; use a string"))),
-        Value::Array(items) => items.iter().try_for_each(|item| check_value(path, item)),
-        Value::Table(table) => {
-            table.iter().try_for_each(|(field, value)| check_value(&format!("{path}.{field}"), value))
-        }
-        _ => Ok(()),
     }
 }
 
