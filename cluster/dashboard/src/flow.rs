@@ -80,7 +80,7 @@ impl Flow<'_> {
         let counts = self.service.versions.get(version).copied().unwrap_or_default();
         let own = self.nodes.iter().filter(|it| it.node.metadata.version().unwrap_or_default() == version);
         let shown: Vec<_> = own.take(NODES_MAX).collect();
-        let more = counts.all.saturating_sub(shown.len() as u64);
+        let more = counts.expected().saturating_sub(shown.len() as u64);
 
         html! { li.idle[per_second == 0.0] {
             span.edge title=(language.of("Measured part of the traffic", "实测的流量占比")) {

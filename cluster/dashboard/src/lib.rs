@@ -6,7 +6,7 @@
 //! Each text stands in the code in English and Chinese. The reasons of the leader and the gateways are declared in both
 //! languages in `kenger_types::reason`.
 //!
-//! Modules use each other in one direction: `language` ← `history` ← `model` ← `format`, `link`, `list`, `error`,
+//! Modules use each other in one direction: `language` ← `health`, `history` ← `model` ← `format`, `link`, `list`, `error`,
 //! `diff` ← `drawing`, `graph`, `resource` ← `rollout` ← the other parts ← `view` ← `action` ← `document`.
 
 #[macro_use]
@@ -25,6 +25,7 @@ mod error;
 mod flow;
 mod format;
 mod graph;
+mod health;
 mod history;
 mod link;
 mod list;
@@ -43,6 +44,7 @@ pub mod view;
 
 pub use action::{Fields, Preview, config_action, namespace_action, resource_action, undo_action};
 pub use document::{SCRIPT, STYLE, document, error_page, login};
+pub use health::{Health, NodeReports};
 pub use history::{History, INTERVAL_SECONDS};
 pub use language::Language;
 pub use model::{

@@ -15,8 +15,11 @@ use kenger_types::problem::Problem;
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::split::OTHER_VERSIONS;
 use kenger_types::traffic::{Rates, VersionRate};
-use kenger_types::{Extended, Namespace, NamespaceName, Node, Revision, ServiceVersion, Share, Timestamp};
+use kenger_types::{
+    Extended, Namespace, NamespaceName, Node, NodeStatus, Revision, ServiceVersion, Share, Timestamp,
+};
 
+use crate::health::{Health, NodeReports};
 use crate::history::History;
 use crate::language::Language;
 
@@ -106,6 +109,7 @@ pub struct Figures {
     pub gateways: Arc<Vec<WithDiagnostics<Gateway>>>,
     /// Otherwise the leader has not responded, and `gateways` is its last list.
     pub are_gateways_current: bool,
+    pub node_reports: Arc<NodeReports>,
     pub certificates: Arc<CertificateList>,
     pub problems: Arc<Vec<Problem>>,
     /// `None` if the traffic is unknown, which is not the same as no traffic.
@@ -174,9 +178,7 @@ pub struct ListedConfig {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Totals {
     pub namespaces: usize,
-    /// With those that were lost recently.
-    pub nodes: u64,
-    pub online: u64,
+    pub nodes: VersionNodes,
 }
 
 /// The nodes of one version.
@@ -184,9 +186,35 @@ pub struct Totals {
 pub struct VersionNodes {
     /// The number of registered nodes.
     pub all: u64,
+    /// Nodes that send heartbeats, and that no gateway finds unfit.
     pub online: u64,
+    /// Those of the online nodes that no gateway has checked.
+    pub unknown: u64,
+    /// Nodes that send heartbeats, but are not fit to serve.
+    pub failing: u64,
     /// Nodes that were removed in the last minutes, because their heartbeats had stopped.
     pub lost: u64,
+}
+
+impl VersionNodes {
+    pub fn add(&mut self, other: Self) {
+        let Self { all, online, unknown, failing, lost } = other;
+        self.all += all;
+        self.online += online;
+        self.unknown += unknown;
+        self.failing += failing;
+        self.lost += lost;
+    }
+
+    /// Returns the number of nodes that should be online.
+    pub(crate) fn expected(self) -> u64 {
+        self.all + self.lost
+    }
+
+    /// Returns the number of nodes that are offline, failing or lost. Only these are shown in red.
+    pub(crate) fn down(self) -> u64 {
+        self.expected() - self.online
+    }
 }
 
 /// One page of a long list.
@@ -211,8 +239,18 @@ pub struct ListedNode {
     pub is_not_serving: bool,
     /// Requests in flight. `None` if there are too many nodes for the reports of the gateways.
     pub in_flight: Option<u64>,
-    /// The first reason why a gateway finds the node unfit, and the number of gateways that do.
-    pub problem: Option<(Reason, usize)>,
+    pub health: Health,
+    /// The registry has removed it in the last minutes, because its heartbeats had stopped.
+    pub is_lost: bool,
+}
+
+impl ListedNode {
+    /// Returns true if the node is offline, failing or lost.
+    pub fn is_down(&self) -> bool {
+        self.is_lost
+            || self.node.status == NodeStatus::Offline
+            || matches!(self.health, Health::Failing { .. })
+    }
 }
 
 impl Service {

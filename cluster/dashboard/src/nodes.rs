@@ -4,6 +4,7 @@ use kenger_types::NodeStatus;
 use maud::{Markup, html};
 
 use crate::format::{ago, version_text};
+use crate::health::Health;
 use crate::language::Language;
 use crate::link::action_link;
 use crate::list::{Column, Listing};
@@ -57,7 +58,7 @@ fn row(
     html! {
         tr id=(format!("node-{}", node.id)) {
             td { code { (address) } @if let Some(zone) = &node.zone { " " small { (zone.as_str()) } } }
-            td.(class) { (status) @if listed.is_static { " " small { (language.of("static", "静态")) } } }
+            td.(class) { (status) @for note in notes(language, listed) { " " small { (note) } } }
             td { i.(versions.color(version)) {} (version_text(version)) }
             td.n {
                 (node.weight.get())
@@ -65,10 +66,10 @@ fn row(
             }
             td.n.minor { @match listed.in_flight { Some(number) => (number), None => "–" } }
             td.minor { (ago(viewer, node.updated_at)) }
-            @if viewer.may_edit { td.actions {
+            @if viewer.may_edit { td.actions { @if !listed.is_lost {
                 (action_link(language.of("Weight", "权重"), "weight", service.name(), &[("node", &address)]))
                 (action_link(drain, "drain", service.name(), &[("node", &address)]))
-            } }
+            } } }
         }
     }
 }
@@ -76,26 +77,29 @@ fn row(
 /// Returns the CSS class and the text of a node's status. `is_used`: its version has requests.
 pub(crate) fn status(language: Language, listed: &ListedNode, is_used: bool) -> (&'static str, String) {
     let node = &listed.node;
+    if listed.is_lost {
+        return ("bad", language.of("lost: removed while offline", "失联：离线后已被移除").to_owned());
+    }
     if node.status == NodeStatus::Offline {
         return ("bad", language.of("offline: no heartbeats", "离线：没有心跳").to_owned());
     }
-    if listed.is_not_serving {
-        return ("held", language.of("not serving", "暂停服务").to_owned());
-    }
-    if let Some((problem, gateways)) = &listed.problem {
-        let problem = language.reason(problem);
+    if let Health::Failing { reason, gateways } = &listed.health {
+        let problem = language.reason(reason);
         let text = match gateways {
-            1 => say!(language, "out: {problem}", "已摘除：{problem}"),
+            1 => say!(language, "failing, taken out: {problem}", "故障，已摘除：{problem}"),
             _ => say!(
                 language,
-                "out: {problem} ({gateways} gateways)",
-                "已摘除：{problem}（{gateways} 个网关）"
+                "failing, taken out: {problem} ({gateways} gateways)",
+                "故障，已摘除：{problem}（{gateways} 个网关）"
             ),
         };
         return ("bad", text);
     }
+    if listed.is_not_serving {
+        return ("quiet", language.of("not serving", "暂停服务").to_owned());
+    }
     if node.draining_weight.is_some() {
-        return ("held", language.of("draining", "排空中").to_owned());
+        return ("quiet", language.of("draining", "排空中").to_owned());
     }
     if node.held && is_used {
         let text = "gets requests without a share: by a rule, or because no other version can serve";
@@ -105,10 +109,28 @@ pub(crate) fn status(language: Language, listed: &ListedNode, is_used: bool) -> 
         );
     }
     if node.held {
-        return ("held", language.of("standby: no share for its version", "待命：其版本没有流量").to_owned());
+        return (
+            "quiet",
+            language.of("standby: no share for its version", "待命：其版本没有流量").to_owned(),
+        );
     }
     if node.weight.get() == 0 {
-        return ("held", language.of("no requests: weight 0", "没有请求：权重为 0").to_owned());
+        return ("quiet", language.of("no requests: weight 0", "没有请求：权重为 0").to_owned());
     }
-    ("good", language.of("online", "在线").to_owned())
+    let class = if listed.health == Health::Passing { "good" } else { "quiet" };
+    (class, language.of("online", "在线").to_owned())
+}
+
+/// Returns the remarks that follow a node's status.
+fn notes(language: Language, listed: &ListedNode) -> impl Iterator<Item = &'static str> {
+    let is_unknown = !listed.is_down() && listed.health == Health::Unknown;
+    let notes = [
+        listed.is_static.then(|| language.of("static", "静态")),
+        is_unknown.then(|| health_unknown(language)),
+    ];
+    notes.into_iter().flatten()
+}
+
+pub(crate) fn health_unknown(language: Language) -> &'static str {
+    language.of("health unknown", "健康状况未知")
 }

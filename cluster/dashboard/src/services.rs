@@ -8,6 +8,7 @@ use crate::language::Language;
 use crate::link::namespace_link;
 use crate::list::{self, Column, Listing};
 use crate::model::{Figures, List, Service, VersionNodes, Versions};
+use crate::nodes::health_unknown;
 use crate::rollout::state_badge;
 
 /// Shows one page of all namespaces.
@@ -55,15 +56,20 @@ fn row(language: Language, figures: &Figures, service: &Service) -> Markup {
             td.traffic.minor { (bar(&parts)) }
             td.n { (texts.per_second) } td.n.(texts.failed_class) { (texts.failed) }
             td.n.minor { (texts.p50) } td.n.minor { (texts.p99) }
-            td.n { (online(language, service.nodes)) }
+            td.n.count { (online(language, service.nodes)) }
         }
     }
 }
 
 /// Shows how many nodes are online.
 pub(crate) fn online(language: Language, nodes: VersionNodes) -> Markup {
-    let VersionNodes { all, online, lost } = nodes;
-    html! { span.bad[online < all || lost > 0] {
-        (online) "/" (all + lost) @if lost > 0 { (say!(language, ", {lost} lost", "，失联 {lost}")) }
-    } }
+    let VersionNodes { online, failing, lost, .. } = nodes;
+    html! {
+        span.bad[nodes.down() > 0] {
+            (online) "/" (nodes.expected())
+            @if failing > 0 { (say!(language, ", {failing} failing", "，故障 {failing}")) }
+            @if lost > 0 { (say!(language, ", {lost} lost", "，失联 {lost}")) }
+        }
+        @if nodes.unknown > 0 { " " small { (health_unknown(language)) } }
+    }
 }

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use crate::format::RateTexts;
 use crate::language::Language;
-use crate::model::{Figures, Service, Totals};
+use crate::model::{Figures, Service, Totals, VersionNodes};
 
 pub(crate) fn of_all(language: Language, figures: &Figures, totals: Totals) -> Markup {
     let reporting = figures.gateways.iter().filter(|it| it.status == GatewayStatus::Reporting).count();
@@ -18,7 +18,7 @@ pub(crate) fn of_all(language: Language, figures: &Figures, totals: Totals) -> M
 
     html! { dl.tiles {
         (traffic(language, figures.total_of_all().as_ref()))
-        (fraction(language, language.of("Nodes online", "在线节点"), Some((totals.online, totals.nodes))))
+        (nodes(language, totals.nodes))
         (fraction(language, language.of("Members up", "在线成员"), members))
         (fraction(
             language,
@@ -29,10 +29,9 @@ pub(crate) fn of_all(language: Language, figures: &Figures, totals: Totals) -> M
 }
 
 pub(crate) fn of_service(language: Language, figures: &Figures, service: &Service) -> Markup {
-    let nodes = service.nodes;
     html! { dl.tiles {
         (traffic(language, figures.total(service.name()).as_ref()))
-        (fraction(language, language.of("Nodes online", "在线节点"), Some((nodes.online, nodes.all + nodes.lost))))
+        (nodes(language, service.nodes))
     } }
 }
 
@@ -44,6 +43,17 @@ fn traffic(language: Language, rate: Option<&VersionRate>) -> Markup {
         (tile(language, language.of("Failed", "失败率"), known(&texts.failed), texts.failed_class))
         (tile(language, language.of("Latency, p99", "延迟 p99"), known(&texts.p99), ""))
     }
+}
+
+fn nodes(language: Language, nodes: VersionNodes) -> Markup {
+    let unknown = nodes.unknown;
+    html! { div {
+        dt { (language.of("Nodes online", "在线节点")) }
+        dd.bad[nodes.down() > 0] {
+            (nodes.online) "/" (nodes.expected())
+            @if unknown > 0 { small { (say!(language, "health unknown: {unknown}", "健康状况未知：{unknown}")) } }
+        }
+    } }
 }
 
 /// Shows how many of something work.

@@ -164,7 +164,7 @@ mod tests {
 
     fn service(id: u64) -> Service {
         let name = format!("service-{id}").parse().unwrap();
-        let nodes = VersionNodes { all: 2, online: 2, lost: 0 };
+        let nodes = VersionNodes { all: 2, online: 2, ..VersionNodes::default() };
         Service {
             namespace: Namespace::new(NamespaceId(id), name, Timestamp::from_unix_ms(0), Revision(1)),
             versions: VERSIONS.map(|version| (version.to_owned(), nodes)).into(),

@@ -9,7 +9,7 @@ use kenger_types::resource::ResourceKey;
 use kenger_types::route::{Restrictions, Route};
 use kenger_types::{ConfigKey, ErrorCode, NamespaceName, Revision};
 
-use super::service::{find, service};
+use super::service::{Services, find};
 use crate::access::Caller;
 use crate::error::HttpError;
 use crate::operations::{audit, openings, resource};
@@ -65,7 +65,7 @@ pub(super) fn preview(
             let nodes = state.nodes_of(record.id).map(|node| state.node_view(node));
             let policy =
                 state.resource::<Policy>(name.as_str()).map(|policy| policy.value).unwrap_or_default();
-            let service = service(state, record, viewer.now);
+            let service = Services { state, reports: &figures.node_reports, now: viewer.now }.service(record);
             kenger_page::namespace_action(
                 viewer,
                 figures,

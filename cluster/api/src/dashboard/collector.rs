@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use kenger_cluster::{FeedEnd, FeedEvent, FeedFilter, FeedItem, Subscription, certificates};
-use kenger_page::{Figures, INTERVAL_SECONDS, PastChange};
+use kenger_page::{Figures, INTERVAL_SECONDS, NodeReports, PastChange};
 use kenger_types::Timestamp;
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
 use kenger_types::traffic::LastReports;
@@ -131,6 +131,7 @@ impl Collector {
 
         let gateways = gateways.ok().and_then(Result::ok);
         self.figures.are_gateways_current = gateways.is_some();
+        self.figures.node_reports = Arc::new(NodeReports::new(gateways.as_deref().unwrap_or_default()));
         if let Some(gateways) = &gateways {
             self.figures.gateways = Arc::new(gateways.clone());
         }

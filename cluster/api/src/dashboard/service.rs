@@ -6,10 +6,8 @@ use std::sync::Arc;
 
 use kenger_cluster::state::audit::{AuditRecord, Delta, Value};
 use kenger_cluster::state::{NamespaceKey, NamespaceRecord, NodeRecord, Rejection, State as Registry};
-use kenger_page::{Figures, RolloutEvent, Service, VersionNodes};
-use kenger_types::gateway::{Diagnostics, GatewayStatus, NodeUse};
-use kenger_types::limits::REPORT_MAX_NODES;
-use kenger_types::{NamespaceName, NodeId, NodeStatus, Timestamp};
+use kenger_page::{Health, ListedNode, NodeReports, RolloutEvent, Service, VersionNodes};
+use kenger_types::{NamespaceName, NodeStatus, Timestamp};
 
 use crate::error::HttpError;
 use crate::problems::lost_nodes;
@@ -26,58 +24,107 @@ pub(super) fn find<'a>(
     state.namespace(name).ok_or_else(|| missing().into())
 }
 
-/// Returns a namespace with the numbers of its nodes.
-pub(super) fn service(state: &Registry, record: &NamespaceRecord, now: Timestamp) -> Service {
-    let mut counts: HashMap<&str, VersionNodes> = HashMap::new();
-    for node in state.nodes_of(record.id) {
-        let nodes = counts.entry(node.metadata.version().unwrap_or_default()).or_default();
-        nodes.all += 1;
-        nodes.online += u64::from(node.status == NodeStatus::Online);
-    }
-    for node in lost_nodes(state, record, now) {
-        counts.entry(node.metadata.version().unwrap_or_default()).or_default().lost += 1;
-    }
-    let nodes = counts.values().fold(VersionNodes::default(), |sum, it| VersionNodes {
-        all: sum.all + it.all,
-        online: sum.online + it.online,
-        lost: sum.lost + it.lost,
-    });
-    let more_versions = counts.len().saturating_sub(VERSIONS_MAX);
-    let mut largest: Vec<_> = counts.into_iter().collect();
-    largest.sort_by_key(|(version, nodes)| (Reverse((nodes.online, nodes.all)), *version));
-    let versions = largest.into_iter().take(VERSIONS_MAX).map(|(version, nodes)| (version.to_owned(), nodes));
-    Service {
-        namespace: record.view(),
-        rollout_reason: record.rollouts.last().and_then(|rollout| record.rollout_reason(rollout)),
-        versions: versions.collect(),
-        more_versions,
-        nodes,
-        events: Vec::new(),
-    }
+/// The registry's state together with the reports of the gateways.
+#[derive(Clone, Copy)]
+pub(super) struct Services<'a> {
+    pub(super) state: &'a Registry,
+    pub(super) reports: &'a NodeReports,
+    pub(super) now: Timestamp,
 }
 
-/// As [`service`], with the events of the namespace's rollouts.
-pub(super) fn service_with_events(state: &Registry, record: &NamespaceRecord, now: Timestamp) -> Service {
-    let Some(oldest) = record.rollouts.first() else { return service(state, record, now) };
-    let event = |entry: &AuditRecord, delta: &Delta| match &delta.after {
-        Some(Value::Rollout { id, to, state, step, share, .. }) if delta.target.ns_id == Some(record.id) => {
-            Some(RolloutEvent {
-                at: Timestamp::from_unix_ms(entry.at_ms),
-                rollout: *id,
-                to: to.clone(),
-                state: *state,
-                step: *step,
-                share: *share,
-            })
+impl<'a> Services<'a> {
+    /// Returns a namespace with the numbers of its nodes.
+    pub(super) fn service(self, record: &NamespaceRecord) -> Service {
+        let mut counts: HashMap<&str, VersionNodes> = HashMap::new();
+        for (node, is_lost) in self.records(record) {
+            counts
+                .entry(node.metadata.version().unwrap_or_default())
+                .or_default()
+                .add(self.count(node, is_lost));
         }
-        _ => None,
-    };
 
-    let entries = state.audit().records().take_while(|entry| entry.revision.is_none_or(|it| it >= oldest.id));
-    let events = entries.flat_map(|entry| entry.deltas.iter().filter_map(|delta| event(entry, delta)));
-    let mut events: Vec<_> = events.take(EVENTS_MAX).collect();
-    events.reverse();
-    Service { events, ..service(state, record, now) }
+        let more_versions = counts.len().saturating_sub(VERSIONS_MAX);
+        let mut largest: Vec<_> = counts.into_iter().collect();
+        largest.sort_by_key(|(version, nodes)| (Reverse((nodes.online, nodes.all)), *version));
+        let versions =
+            largest.into_iter().take(VERSIONS_MAX).map(|(version, nodes)| (version.to_owned(), nodes));
+        Service {
+            namespace: record.view(),
+            rollout_reason: record.rollouts.last().and_then(|rollout| record.rollout_reason(rollout)),
+            versions: versions.collect(),
+            more_versions,
+            nodes: self.counts(record),
+            events: Vec::new(),
+        }
+    }
+
+    /// As [`Self::service`], with the events of the namespace's rollouts.
+    pub(super) fn with_events(self, record: &NamespaceRecord) -> Service {
+        let Some(oldest) = record.rollouts.first() else { return self.service(record) };
+        let event = |entry: &AuditRecord, delta: &Delta| match &delta.after {
+            Some(Value::Rollout { id, to, state, step, share, .. })
+                if delta.target.ns_id == Some(record.id) =>
+            {
+                Some(RolloutEvent {
+                    at: Timestamp::from_unix_ms(entry.at_ms),
+                    rollout: *id,
+                    to: to.clone(),
+                    state: *state,
+                    step: *step,
+                    share: *share,
+                })
+            }
+            _ => None,
+        };
+
+        let entries =
+            self.state.audit().records().take_while(|entry| entry.revision.is_none_or(|it| it >= oldest.id));
+        let events = entries.flat_map(|entry| entry.deltas.iter().filter_map(|delta| event(entry, delta)));
+        let mut events: Vec<_> = events.take(EVENTS_MAX).collect();
+        events.reverse();
+        Service { events, ..self.service(record) }
+    }
+
+    /// Counts the nodes of all versions.
+    pub(super) fn counts(self, record: &NamespaceRecord) -> VersionNodes {
+        let mut sum = VersionNodes::default();
+        self.records(record).for_each(|(node, is_lost)| sum.add(self.count(node, is_lost)));
+        sum
+    }
+
+    /// Returns the nodes that [`Self::counts`] counts.
+    pub(super) fn nodes(self, record: &'a NamespaceRecord) -> impl Iterator<Item = ListedNode> {
+        self.records(record).map(move |(node, is_lost)| ListedNode {
+            node: self.state.node_view(node),
+            is_static: node.is_static,
+            is_not_serving: node.declared.is_not_serving,
+            in_flight: self.reports.in_flight(node.id),
+            health: self.health(node).clone(),
+            is_lost,
+        })
+    }
+
+    /// Returns the registered nodes with `false`, and those that were lost recently with `true`.
+    fn records(self, record: &NamespaceRecord) -> impl Iterator<Item = (&'a Arc<NodeRecord>, bool)> {
+        let lost = lost_nodes(self.state, record, self.now).map(|node| (node, true));
+        self.state.nodes_of(record.id).map(|node| (node, false)).chain(lost)
+    }
+
+    fn count(self, node: &NodeRecord, is_lost: bool) -> VersionNodes {
+        let registered = VersionNodes { all: 1, ..VersionNodes::default() };
+        match self.health(node) {
+            _ if is_lost => VersionNodes { lost: 1, ..VersionNodes::default() },
+            _ if node.status == NodeStatus::Offline => registered,
+            Health::Failing { .. } => VersionNodes { failing: 1, ..registered },
+            Health::Unknown => VersionNodes { online: 1, unknown: 1, ..registered },
+            Health::Passing => VersionNodes { online: 1, ..registered },
+        }
+    }
+
+    fn health(self, node: &NodeRecord) -> &'a Health {
+        let is_unchanged = node.created_at_ms == node.updated_at_ms;
+        self.reports.health(&node.ns, node.id, is_unchanged.then_some(node.mod_revision))
+    }
 }
 
 /// Returns true if the namespace has a rollout that is active or has just ended.
@@ -85,41 +132,13 @@ pub(super) fn is_flagged(record: &NamespaceRecord, now: Timestamp) -> bool {
     record.rollouts.last().is_some_and(|rollout| kenger_page::is_current(rollout, now))
 }
 
-pub(super) fn matches(node: &NodeRecord, search: &str) -> bool {
+pub(super) fn matches(listed: &ListedNode, search: &str) -> bool {
+    let node = &listed.node;
     let contains = |text: &str| text.to_lowercase().contains(search);
     search.is_empty()
         || contains(&node.host.authority(node.port))
         || contains(node.metadata.version().unwrap_or_default())
         || node.zone.as_ref().is_some_and(|zone| contains(zone.as_str()))
         || contains(&node.status.to_string())
-        || (node.is_static && contains("static"))
-}
-
-/// What all gateways report about one node.
-#[derive(Default)]
-pub(super) struct NodeFigures<'a> {
-    pub(super) in_flight: u64,
-    /// One report for each gateway that finds a problem.
-    pub(super) problems: Vec<(&'a Diagnostics, &'a NodeUse)>,
-}
-
-/// Adds up the reports of all gateways about single nodes. Returns false if some nodes had no place in a report.
-pub(super) fn node_uses(figures: &Figures) -> (HashMap<NodeId, NodeFigures<'_>>, bool) {
-    let mut uses = HashMap::<NodeId, NodeFigures<'_>>::new();
-    if !figures.are_gateways_current {
-        return (uses, false);
-    }
-
-    let mut are_complete = figures.rates.is_some();
-    for gateway in figures.gateways.iter().filter(|gateway| gateway.status == GatewayStatus::Reporting) {
-        are_complete &= gateway.nodes.len() < REPORT_MAX_NODES;
-        for node in &gateway.nodes {
-            let sum = uses.entry(node.id).or_default();
-            sum.in_flight += node.in_flight;
-            if node.problem.is_some() {
-                sum.problems.push((&gateway.diagnostics, node));
-            }
-        }
-    }
-    (uses, are_complete)
+        || (listed.is_static && contains("static"))
 }

@@ -5,20 +5,18 @@ use std::sync::Arc;
 
 use axum::http::Uri;
 use kenger_cluster::state::{NamespaceRecord, State as Registry};
-use kenger_page::{
-    Figures, List, ListedConfig, ListedNode, ListedRollout, Part, Service, Tab, Totals, Viewer, view,
-};
+use kenger_page::{Figures, List, ListedConfig, ListedRollout, Part, Service, Tab, Totals, Viewer, view};
 use kenger_types::policy::Policy;
 use kenger_types::resource::Kind;
 use kenger_types::route::Route;
-use kenger_types::{NamespaceName, NodeStatus, Timestamp};
+use kenger_types::{NamespaceName, Timestamp};
 
-use super::service::{find, is_flagged, matches, node_uses, service, service_with_events};
+use super::service::{Services, find, is_flagged, matches};
 use crate::access::{Access, Caller};
 use crate::api::Api;
 use crate::error::HttpError;
 use crate::operations::{audit, gateway, token};
-use crate::problems::{is_visible, lost_nodes};
+use crate::problems::is_visible;
 use crate::wire::query;
 
 const ROWS_PER_PAGE: usize = 50;
@@ -92,7 +90,8 @@ impl View {
         access(self.tab).check(caller)?;
         self.namespace.iter().try_for_each(|name| caller.check_read(name))?;
         let state = api.member().state();
-        let page = Page { view: self, state: &state, caller, viewer, figures };
+        let services = Services { state: &state, reports: &figures.node_reports, now: viewer.now };
+        let page = Page { view: self, state: &state, services, caller, viewer, figures };
 
         Ok(match (self.tab, &self.namespace) {
             (Tab::Overview, _) => page.overview(),
@@ -134,6 +133,7 @@ impl View {
 struct Page<'a> {
     view: &'a View,
     state: &'a Registry,
+    services: Services<'a>,
     caller: &'a Caller,
     viewer: &'a Viewer,
     figures: &'a Figures,
@@ -151,17 +151,15 @@ impl Page<'_> {
         flagged.sort_by_key(|record| {
             (record.active_rollout().is_none(), Reverse(record.rollouts.last().map(|rollout| rollout.id)))
         });
-        flagged.iter().take(FLAGGED_MAX).map(|record| service_with_events(self.state, record, now)).collect()
+        flagged.iter().take(FLAGGED_MAX).map(|record| self.services.with_events(record)).collect()
     }
 
     fn overview(&self) -> Vec<Part> {
         let mut totals = Totals::default();
         let mut rated = Vec::new();
         for record in self.namespaces() {
-            let (nodes, online) = self.state.counts(record.id);
             totals.namespaces += 1;
-            totals.nodes += nodes + lost_nodes(self.state, record, self.viewer.now).count() as u64;
-            totals.online += online;
+            totals.nodes.add(self.services.counts(record));
             rated.push((self.figures.total(&record.name).map_or(0.0, |total| total.per_second), record));
         }
 
@@ -169,14 +167,13 @@ impl Page<'_> {
         rated.sort_by(|(one, _), (other, _)| other.total_cmp(one));
         rated.truncate(BUSIEST_MAX);
         rated.sort_by_key(|(_, record)| &record.name);
-        let busiest: Vec<_> =
-            rated.iter().map(|(_, record)| service(self.state, record, self.viewer.now)).collect();
+        let busiest: Vec<_> = rated.iter().map(|(_, record)| self.services.service(record)).collect();
         view::overview(self.viewer, self.figures, totals, &busiest, &self.flagged())
     }
 
     fn services(&self) -> Vec<Part> {
         let found = self.namespaces().filter(|record| self.view.finds(record.name.as_str()));
-        let services = self.view.list(found, |record| service(self.state, record, self.viewer.now));
+        let services = self.view.list(found, |record| self.services.service(record));
         view::services(self.viewer, self.figures, &services)
     }
 
@@ -186,33 +183,16 @@ impl Page<'_> {
             &Viewer { may_edit: self.viewer.may_edit && self.caller.may_write(name), ..*self.viewer };
         let record = find(state, name)?;
 
-        let (uses, are_complete) = node_uses(self.figures);
         let mut found: Vec<_> =
-            state.nodes_of(record.id).filter(|node| matches(node, &self.view.search)).collect();
-        // Nodes that need attention are the first.
-        found.sort_by_key(|node| {
-            node.status == NodeStatus::Online && uses.get(&node.id).is_none_or(|it| it.problems.is_empty())
-        });
-        let nodes = self.view.list(found, |node| {
-            let found = uses.get(&node.id);
-            ListedNode {
-                node: state.node_view(node),
-                is_static: node.is_static,
-                is_not_serving: node.declared.is_not_serving,
-                in_flight: found.map(|it| it.in_flight).or(are_complete.then_some(0)),
-                // Only for the nodes that are shown: a message without its code must be parsed.
-                problem: found.and_then(|it| {
-                    let (diagnostics, first) = it.problems.first()?;
-                    Some((diagnostics.problem(first)?, it.problems.len()))
-                }),
-            }
-        });
+            self.services.nodes(record).filter(|node| matches(node, &self.view.search)).collect();
+        found.sort_by_key(|node| !node.is_down());
+        let nodes = self.view.list(found, |node| node);
 
         let routes = state.resource_records(Route::NAME).filter(|route| route.ns.as_ref() == Some(name));
         let secrets = self.caller.route_secrets();
         let routes: Vec<_> = routes.map(|route| secrets.view(route)).collect();
         let policy = state.resource::<Policy>(name.as_str()).map(|policy| policy.record.view());
-        let service = service_with_events(state, record, viewer.now);
+        let service = self.services.with_events(record);
         Ok(view::namespace(viewer, self.figures, &service, &nodes, &routes, policy.as_ref()))
     }
 
