@@ -3,7 +3,7 @@
 use kenger_types::ApiError;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use crate::error::{headline, headlines};
+use crate::error::{describe, headlines};
 use crate::language::Language;
 use crate::link::member_link;
 use crate::model::{Figures, Viewer};
@@ -112,9 +112,8 @@ pub fn login(language: Language) -> String {
 /// Shows an error of the API; `None` if the response was not one.
 pub fn error_page(language: Language, error: Option<&ApiError>) -> String {
     let content = html! { main.narrow {
-        p.bad role="alert" { @match error.map(|error| (headline(language, error.error), &error.message)) {
-            Some((Some(headline), message)) => { (headline) " " small lang="en" { (message) } },
-            Some((None, message)) => (message),
+        p.bad role="alert" { @match error {
+            Some(error) => (describe(language, error)),
             None => (language.of("The member sent an unexpected response.", "成员返回了意外的响应。")),
         } }
         p.actions { a href="/ui/" { (Tab::Overview.title(language)) } }

@@ -1,6 +1,7 @@
 //! Headlines for the errors of the API, whose messages are in English only.
 
-use kenger_types::ErrorCode;
+use kenger_types::{ApiError, ErrorCode};
+use maud::{Markup, html};
 use serde_json::{Map, Value, json};
 
 use crate::language::Language;
@@ -28,10 +29,13 @@ const CHINESE: &[(ErrorCode, &str)] = &[
     (ErrorCode::NotImplemented, "不支持此功能。"),
 ];
 
-/// Returns what stands before the message of an error. English needs nothing.
-pub(crate) fn headline(language: Language, code: ErrorCode) -> Option<&'static str> {
-    let found = CHINESE.iter().find(|(known, _)| *known == code);
-    found.filter(|_| language == Language::Chinese).map(|(_, headline)| *headline)
+/// Shows an error. English needs no headline.
+pub(crate) fn describe(language: Language, error: &ApiError) -> Markup {
+    let found = CHINESE.iter().find(|(code, _)| *code == error.error);
+    match found.filter(|_| language == Language::Chinese) {
+        Some((_, headline)) => html! { (headline) " " small lang="en" { (error.message) } },
+        None => html! { (error.message) },
+    }
 }
 
 /// Returns the headlines by error code as a JSON object, for the errors that `page.js` gets from the API.
@@ -44,8 +48,6 @@ pub(crate) fn headlines(language: Language) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use kenger_types::ApiError;
-
     use super::*;
     use crate::document::{error_page, login};
 

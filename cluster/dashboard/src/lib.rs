@@ -42,7 +42,9 @@ mod tokens;
 mod traffic;
 pub mod view;
 
-pub use action::{Fields, Preview, config_action, namespace_action, resource_action, undo_action};
+pub use action::{
+    Fields, NamespaceDetails, Preview, config_action, namespace_action, resource_action, undo_action,
+};
 pub use document::{SCRIPT, STYLE, document, error_page, login};
 pub use health::{Health, NodeReports};
 pub use history::{History, INTERVAL_SECONDS};

@@ -372,6 +372,25 @@ pub(crate) fn example_service(rollout: Option<Rollout>) -> Service {
     }
 }
 
+/// Returns a node of `web` that passes its checks.
+#[cfg(test)]
+pub(crate) fn example_node(id: u64, version: &str) -> ListedNode {
+    let at = Timestamp::from_unix_ms(0);
+    let node = serde_json::json!({
+        "id": id, "ns": "web", "host": "127.0.0.1", "port": id, "weight": 100, "registered_weight": 100,
+        "status": "online", "metadata": {"version": version},
+        "created_at": at, "updated_at": at, "mod_revision": 1,
+    });
+    ListedNode {
+        node: serde_json::from_value(node).unwrap(),
+        is_static: false,
+        is_not_serving: false,
+        in_flight: None,
+        health: Health::Passing,
+        is_lost: false,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use kenger_types::gateway::NamespaceTraffic;

@@ -50,10 +50,10 @@ fn row(
     let is_used = figures.rate(service.name(), version).is_some_and(|rate| rate.per_second > 0.0);
     let (class, status) = status(language, listed, is_used);
     let is_draining = node.draining_weight.is_some();
-    let drain = if is_draining {
-        language.of("End draining", "取消排空")
+    let (drain_text, drain) = if is_draining {
+        (language.of("End draining", "取消排空"), "end-drain")
     } else {
-        language.of("Drain", "排空")
+        (language.of("Drain", "排空"), "drain")
     };
     html! {
         tr id=(format!("node-{}", node.id)) {
@@ -68,7 +68,7 @@ fn row(
             td.minor { (ago(viewer, node.updated_at)) }
             @if viewer.may_edit { td.actions { @if !listed.is_lost {
                 (action_link(language.of("Weight", "权重"), "weight", service.name(), &[("node", &address)]))
-                (action_link(drain, "drain", service.name(), &[("node", &address)]))
+                (action_link(drain_text, drain, service.name(), &[("node", &address)]))
             } } }
         }
     }

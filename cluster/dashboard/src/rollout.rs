@@ -146,10 +146,7 @@ fn panel(viewer: &Viewer, figures: &Figures, service: &Service, rollout: &Rollou
             div.heading {
                 h2 { (namespace_link(name)) " " (versions_text(rollout)) " " em { (summary(language, rollout)) } }
                 @if viewer.may_edit && rollout.state.is_active() { p.actions {
-                    @if now.is_some_and(|now| !now.extension.changed_paths.is_empty()) {
-                        (action_link(language.of("Accept changes", "接受变化"), "accept", name, &[]))
-                    }
-                    (actions(language, name, rollout))
+                    (actions(language, name, rollout, now.is_some_and(|now| !now.extension.changed_paths.is_empty())))
                 } }
             }
             @if let Some(reason) = &service.rollout_reason { p.reason { (with_code(&language.reason(reason))) } }
@@ -183,6 +180,13 @@ fn progress(language: Language, rollout: &Rollout, now: &RolloutNow) -> String {
     let settings = &rollout.settings;
     let planned = if rollout.is_last_step() { settings.bake_seconds } else { settings.step_seconds };
     let [seconds, planned] = [now.step_seconds, planned].map(|seconds| duration(language, seconds.into()));
+    if settings.manual && rollout.is_last_step() {
+        return say!(
+            language,
+            "{seconds} in this step. You complete the rollout.",
+            "本阶段已 {seconds}，由你完成发布。"
+        );
+    }
     if settings.manual {
         return say!(
             language,
@@ -193,17 +197,24 @@ fn progress(language: Language, rollout: &Rollout, now: &RolloutNow) -> String {
     say!(language, "{seconds} in this step (at least {planned}).", "本阶段已 {seconds}（至少 {planned}）。")
 }
 
-fn actions(language: Language, name: &NamespaceName, rollout: &Rollout) -> Markup {
+fn actions(language: Language, name: &NamespaceName, rollout: &Rollout, has_changed_paths: bool) -> Markup {
+    let id = rollout.id.to_string();
+    let step = rollout.step.to_string();
+    let link = |text, action| action_link(text, action, name, &[("rollout", &id), ("step", &step)]);
+    let promotion = match rollout.is_last_step() {
+        true => language.of("Complete", "完成发布"),
+        false => language.of("Next step", "进入下一阶段"),
+    };
+
     html! {
+        @if has_changed_paths { (link(language.of("Accept changes", "接受变化"), "accept")) }
         @if rollout.state == RolloutState::Paused {
-            (action_link(language.of("Resume", "继续"), "resume", name, &[]))
+            (link(language.of("Resume", "继续"), "resume"))
         } @else {
-            (action_link(language.of("Pause", "暂停"), "pause", name, &[]))
+            (link(language.of("Pause", "暂停"), "pause"))
         }
-        @if rollout.step > 0 {
-            (action_link(language.of("Next step", "进入下一阶段"), "promote", name, &[("step", &rollout.step.to_string())]))
-        }
-        (action_link(language.of("Abort", "中止"), "abort", name, &[]))
+        @if rollout.step > 0 { (link(promotion, "promote")) }
+        (link(language.of("Abort", "中止"), "abort"))
     }
 }
 
@@ -298,7 +309,6 @@ fn details(language: Language, reason: &str, details: &RolloutDetails) -> Markup
 #[cfg(test)]
 mod tests {
     use kenger_types::Extended;
-    use kenger_types::policy::Policy;
     use kenger_types::rollout_options::RolloutOptions;
 
     use super::*;
@@ -321,7 +331,8 @@ mod tests {
         assert!(html.contains("do=accept") && html.contains("GET /&lt;old&gt;"), "{html}");
 
         let fields = [("do".to_owned(), "accept".to_owned())].into();
-        let preview = crate::namespace_action(&viewer, &figures, &service, &[], &Policy::default(), &fields);
+        let details = crate::NamespaceDetails::example(Vec::new());
+        let preview = crate::namespace_action(&viewer, &figures, &service, &details, &fields);
         let html = preview.unwrap().part.html.replace("&quot;", "'");
         assert!(html.contains("{'ns':'web','paths':['GET /&lt;old&gt;'],'rollout':5}"), "{html}");
     }

@@ -1,18 +1,19 @@
 //! Finds the object of an action, and checks that the viewer may see it.
 
+use kenger_cluster::has_auto_rollouts;
 use kenger_cluster::state::{Command, State as Registry};
 use kenger_manifest::route_name;
-use kenger_page::{Fields, Figures, Preview, Viewer};
+use kenger_page::{Fields, Figures, NamespaceDetails, Preview, Viewer};
 use kenger_types::api::ResourceBatch;
 use kenger_types::policy::Policy;
 use kenger_types::resource::ResourceKey;
 use kenger_types::route::{Restrictions, Route};
-use kenger_types::{ConfigKey, ErrorCode, NamespaceName, Revision};
+use kenger_types::{ApiError, ConfigKey, ErrorCode, NamespaceName, Revision};
 
 use super::service::{Services, find};
 use crate::access::Caller;
 use crate::error::HttpError;
-use crate::operations::{audit, openings, resource};
+use crate::operations::{audit, dry_run, openings, resource, rollout};
 
 pub(super) fn preview(
     state: &Registry,
@@ -54,26 +55,38 @@ pub(super) fn preview(
                 field("revision").parse().map_err(|error| HttpError::invalid("revision", error))?;
             let entry = audit::find(state, caller, Revision(revision)).filter(|entry| entry.undoable);
             entry.and_then(|entry| {
-                let loss = loss_of(&Command::Undo { revision: Revision(revision) });
-                kenger_page::undo_action(&Viewer { may_edit: true, ..*viewer }, &entry, loss, fields)
+                let command = Command::Undo { revision: Revision(revision) };
+                let loss = loss_of(&command);
+                let rejection = dry_run(state, command).err().map(ApiError::from);
+                kenger_page::undo_action(
+                    &Viewer { may_edit: true, ..*viewer },
+                    &entry,
+                    loss,
+                    rejection,
+                    fields,
+                )
             })
         }
         _ => {
             let name = namespace_name(field("ns"))?;
             caller.check(&name)?;
             let record = find(state, &name)?;
-            let nodes = state.nodes_of(record.id).map(|node| state.node_view(node));
-            let policy =
-                state.resource::<Policy>(name.as_str()).map(|policy| policy.value).unwrap_or_default();
-            let service = Services { state, reports: &figures.node_reports, now: viewer.now }.service(record);
-            kenger_page::namespace_action(
-                viewer,
-                figures,
-                &service,
-                &nodes.collect::<Vec<_>>(),
-                &policy,
-                fields,
-            )
+            let services = Services { state, reports: &figures.node_reports, now: viewer.now };
+            let details = NamespaceDetails {
+                nodes: services.nodes(record).filter(|node| !node.is_lost).collect(),
+                policy: state
+                    .resource::<Policy>(name.as_str())
+                    .map(|policy| policy.value)
+                    .unwrap_or_default(),
+                standings: state.standings(record),
+                stable: state.stable_version(record, None).filter(|_| has_auto_rollouts(state, &name)),
+                rollout_rejection: &|request| {
+                    rollout::check_start(state, caller, request.clone(), &figures.gateways)
+                        .err()
+                        .map(ApiError::from)
+                },
+            };
+            kenger_page::namespace_action(viewer, figures, &services.service(record), &details, fields)
         }
     };
 

@@ -33,7 +33,7 @@ mod weight;
 
 use std::sync::Arc;
 
-use kenger_cluster::state::{Command, State};
+use kenger_cluster::state::{Command, Proposal, State};
 use kenger_cluster::{Committed, ProposeError};
 
 use crate::access::Caller;
@@ -60,6 +60,12 @@ async fn current_state(api: &Api, caller: &Caller) -> Result<Arc<State>> {
     api.authenticator.require_cluster_time().await?;
     api.authenticator.verify(caller)?;
     Ok(api.member().state())
+}
+
+/// Fails if `apply` would reject the command in this state.
+pub(crate) fn dry_run(state: &State, command: Command) -> Result<()> {
+    state.clone().apply(&Proposal::new(0, command)).result?;
+    Ok(())
 }
 
 /// Changes the replicated state on behalf of a caller. Nothing else in this crate proposes a caller's command.

@@ -182,7 +182,7 @@ async fn the_request_of_each_action_is_valid_and_its_command_names_the_same_valu
     let checks: [Check; 9] = [
         ("do=weight&node=h:1&weight=300", "node weight web h:1 300", "/weight", json!(300)),
         ("do=drain&node=h:2", "node drain web h:2", "/node/draining_weight", json!(100)),
-        ("do=drain&node=h:2", "node drain web h:2 --undo", "/node/weight", json!(100)),
+        ("do=end-drain&node=h:2", "node drain web h:2 --undo", "/node/weight", json!(100)),
         (
             "do=split&share.v1=90&share.v2=10",
             "split set web v1=90% v2=10%",
@@ -214,8 +214,8 @@ async fn the_request_of_each_action_is_valid_and_its_command_names_the_same_valu
             assert!(refreshed.contains("already ended") && !refreshed.contains("/ui/api"), "{refreshed}");
         }
     }
-    let start = page(&server, "/ui/action?ns=web&do=start&to=v3&steps=10,100").await.text;
-    assert!(start.contains("rollout start web --from=v1 --to=v3 --steps=10,100</code>"), "{start}");
+    let start = page(&server, "/ui/action?ns=web&do=start&to=v3&steps=10,100&manual=yes").await.text;
+    assert!(start.contains("rollout start web --from=v1 --to=v3 --steps=10,100 --manual</code>"), "{start}");
     // The version that lost is held, and the others share the rest by their weights.
     let split = page(&server, "/ui/action?ns=web&do=split").await.text;
     assert!(split.contains("split set web '*=100%' v2=0%</code>"), "{split}");

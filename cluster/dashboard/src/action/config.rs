@@ -7,6 +7,7 @@ use maud::html;
 use serde_json::Value;
 
 use super::editor::Editor;
+use super::obstacle::Obstacle;
 use super::scope::{Dialog, Plan, json, words};
 use crate::config::value_text;
 use crate::diff::diff;
@@ -60,7 +61,7 @@ impl Editor<'_> {
                 @for name in TYPES { option selected[name == draft.value_type] { (name) } }
             } }
             label { (language.of("Description", "说明")) input type="text" name="description" value=(draft.description); }
-            (self.revision_input(current.map_or(Revision(0), |entry| entry.mod_revision)))
+            (self.conflict_check(revision(current)).input(language))
         };
         let name = self.name();
         let title = match current {
@@ -76,10 +77,10 @@ impl Editor<'_> {
         current: Option<&ConfigEntry>,
         stored: &Draft,
         draft: &Draft,
-    ) -> Result<Plan, String> {
+    ) -> Result<Plan, Obstacle> {
         let language = self.language;
-        let key: ConfigKey = self.name().parse().map_err(|error: Invalid| error.to_string())?;
-        let (value_type, description, value) = draft.parse().map_err(|error| error.to_string())?;
+        let key: ConfigKey = self.name().parse()?;
+        let (value_type, description, value) = draft.parse()?;
         let draft = Draft::new(value_type, &description, &value);
         if draft == *stored {
             return Err(self.unchanged());
@@ -96,8 +97,8 @@ impl Editor<'_> {
             command.push(format!("--description={}", draft.description));
             effects.push(language.of("The description changes.", "说明将被修改。").to_owned());
         }
-        let revision = current.map_or(Revision(0), |entry| entry.mod_revision);
-        let base = self.base(revision);
+        let check = self.conflict_check(revision(current));
+        let base = check.base();
         command.push(format!("--if-revision={base}"));
         let input = draft.text.contains(['\r', '\n']).then(|| draft.text.clone());
         if input.is_some() {
@@ -125,14 +126,15 @@ impl Editor<'_> {
             }
         };
         let diff = diff(language, &stored.text, &draft.text);
-        let has_conflict = self.has_conflict(revision);
+        let has_conflict = check.has_conflict();
         Ok(Plan { effects, diff, command, input, path, body, has_conflict, ..Plan::default() })
     }
 
     pub(super) fn delete_config(&self, entry: &ConfigEntry) -> Dialog {
         let language = self.language;
         let key = entry.key.as_str();
-        let base = self.base(entry.mod_revision);
+        let check = self.conflict_check(entry.mod_revision);
+        let base = check.base();
         let mut command = words(["config", "delete", &format!("--if-revision={base}")]);
         command.extend(operands(&[key]));
 
@@ -140,15 +142,19 @@ impl Editor<'_> {
         let plan = Plan {
             effects: vec![language.of("You can undo this under History.", "可在变更历史中撤销。").to_owned()],
             diff: diff(language, &Draft::of(entry).text, ""),
-            has_conflict: self.has_conflict(entry.mod_revision),
+            has_conflict: check.has_conflict(),
             ..Plan::new(path::CONFIG_DELETE, &body, command)
         };
         Dialog {
             title: say!(language, "Delete {key}", "删除 {key}"),
-            fields: self.revision_input(entry.mod_revision),
+            fields: check.input(language),
             plan: Ok(plan),
         }
     }
+}
+
+fn revision(current: Option<&ConfigEntry>) -> Revision {
+    current.map_or(Revision(0), |entry| entry.mod_revision)
 }
 
 /// Keeps operands that begin with a dash from being read as options.

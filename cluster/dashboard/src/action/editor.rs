@@ -3,7 +3,9 @@
 use kenger_types::Revision;
 use maud::{Markup, html};
 
-use super::scope::Fields;
+use super::conflict::ConflictCheck;
+use super::fields::Fields;
+use super::obstacle::Obstacle;
 use crate::language::Language;
 
 /// The form of an object that has a name: the field `name` if it exists, and `new-name` if it is to be created.
@@ -38,53 +40,28 @@ impl Editor<'_> {
         html! { label { (label) textarea name="text" rows="9" spellcheck="false" placeholder=(example) { "\n" (text) } } }
     }
 
-    /// Remembers the revision at which the editor was opened, and asks before a later one is overwritten.
-    pub(super) fn revision_input(&self, current: Revision) -> Markup {
-        let opened = self.revision("opened-at").unwrap_or(current);
-        html! {
-            input type="hidden" name="opened-at" value=(opened);
-            // With a new id, `page.js` replaces the box, so that each further change needs another tick.
-            @if opened != current { label.bad id=(format!("overwrite-{current}")) {
-                input type="checkbox" name="overwrite" value=(current) checked[self.base(current) == current];
-                " " (self.language.of(
-                    "Someone has changed this since you opened it. Overwrite that change, as the diff shows.",
-                    "你打开之后，其他人修改了它。按下面的差异覆盖这次修改。",
-                ))
-            } }
-        }
-    }
-
-    /// Returns the `if_revision` of the request: the last revision that the viewer knows of.
-    pub(super) fn base(&self, current: Revision) -> Revision {
-        self.revision("overwrite").or_else(|| self.revision("opened-at")).unwrap_or(current)
-    }
-
-    /// Returns true while the box of [`Self::revision_input`] is shown and not ticked.
-    pub(super) fn has_conflict(&self, current: Revision) -> bool {
-        self.revision("opened-at").is_some_and(|opened| opened != current) && self.base(current) != current
-    }
-
-    fn revision(&self, field: &str) -> Option<Revision> {
-        self.fields.get(field)?.parse().ok().map(Revision)
+    /// `current` is 0 if the object does not exist.
+    pub(super) fn conflict_check(&self, current: Revision) -> ConflictCheck {
+        ConflictCheck::new(self.fields, current)
     }
 
     /// Fails if a new object has no name yet, or that of an existing one.
-    pub(super) fn check_name(&self, exists: bool) -> Result<(), String> {
+    pub(super) fn check_name(&self, exists: bool) -> Result<(), Obstacle> {
         let name = self.name();
         if name.is_empty() {
-            return Err(self.language.of("Enter a name.", "请输入名称。").to_owned());
+            return Err(Obstacle::Notice(self.language.of("Enter a name.", "请输入名称。").to_owned()));
         }
         if self.is_new() && exists {
-            return Err(say!(
+            return Err(Obstacle::Mistake(say!(
                 self.language,
                 "{name} already exists; edit it instead.",
                 "{name} 已存在，请直接编辑它。"
-            ));
+            )));
         }
         Ok(())
     }
 
-    pub(super) fn unchanged(&self) -> String {
-        self.language.of("No changes yet.", "还没有更改。").to_owned()
+    pub(super) fn unchanged(&self) -> Obstacle {
+        Obstacle::Notice(self.language.of("No changes yet.", "还没有更改。").to_owned())
     }
 }

@@ -3,30 +3,36 @@
 //!
 //! `page.js` requests the preview again when the viewer changes a field, and sends the confirmed request to the API.
 //!
-//! Modules use each other in one direction: `opening` ← `scope` ← `editor`, `node`, `split` ← `config`, `resource`, `rollout`.
+//! Modules use each other in one direction: `fields` ← `conflict`, `obstacle`, `opening` ← `scope` ← `editor`, `node`,
+//! `rollout`, `split` ← `config`, `resource`, `start`.
 
 mod config;
+mod conflict;
 mod editor;
+mod fields;
 mod node;
+mod obstacle;
 mod opening;
 mod resource;
 mod rollout;
 mod scope;
 mod split;
+mod start;
 
 use kenger_types::api::path;
 use kenger_types::audit::{AuditEntry, Undo};
 use kenger_types::config::ConfigEntry;
-use kenger_types::policy::Policy;
 use kenger_types::resource::Resource;
 use kenger_types::text::shell_word;
-use kenger_types::{Node, Reason};
+use kenger_types::{ApiError, Reason};
 use maud::{Markup, html};
 
 use editor::Editor;
+pub use fields::Fields;
+use obstacle::Obstacle;
 use opening::Opening;
 use resource::Loss;
-pub use scope::Fields;
+pub use scope::NamespaceDetails;
 use scope::{Dialog, Plan, Scope, words};
 
 use crate::audit;
@@ -48,15 +54,15 @@ pub fn namespace_action(
     viewer: &Viewer,
     figures: &Figures,
     service: &Service,
-    nodes: &[Node],
-    policy: &Policy,
+    details: &NamespaceDetails<'_>,
     fields: &Fields,
 ) -> Option<Preview> {
-    let scope = Scope { language: viewer.language, service, nodes, policy, fields };
+    let scope = Scope { language: viewer.language, service, details, fields };
     let name = fields.get("do")?;
     let dialog = match name.as_str() {
         "weight" => scope.weight()?,
         "drain" => scope.drain()?,
+        "end-drain" => scope.end_drain()?,
         "split" => scope.split(),
         "clear" => scope.clear(),
         "start" => scope.start(),
@@ -98,11 +104,13 @@ pub fn resource_action(
     Some(preview(viewer, fields, dialog, Tab::Routes, Tab::Routes.path()))
 }
 
-/// Previews the undo of a change. `loss` describes the paths that it would open.
+/// Previews the undo of a change. `loss` describes the paths that it would open, and `rejection` is the API's error if
+/// it would fail.
 pub fn undo_action(
     viewer: &Viewer,
     entry: &AuditEntry,
     loss: Option<Reason>,
+    rejection: Option<ApiError>,
     fields: &Fields,
 ) -> Option<Preview> {
     let language = viewer.language;
@@ -110,10 +118,7 @@ pub fn undo_action(
 
     // A namespace that the change has created stays.
     let changes: Vec<_> = entry.changes.iter().filter(|it| it.kind != "namespace").cloned().collect();
-    let effect = language.of(
-        "The undo is rejected if a later change has touched the same objects.",
-        "如果之后的变更修改过相同的对象，撤销会被拒绝。",
-    );
+    let effect = language.of("These objects get back their earlier values.", "这些对象将恢复为之前的值。");
     let opening = loss.map(|loss| Opening::new(loss, fields));
     let mut request = Undo::new(revision);
     request.allow_open = Opening::allowed(opening.as_ref());
@@ -125,7 +130,8 @@ pub fn undo_action(
         ..Plan::new(path::AUDIT_UNDO, &request, words(["undo", &revision.to_string()]))
     };
     let title = say!(language, "Undo revision {revision}", "撤销修订 {revision}");
-    let dialog = Dialog { title, fields: html! {}, plan: Ok(plan) };
+    let plan = rejection.map(Obstacle::Rejection).map_or(Ok(plan), Err);
+    let dialog = Dialog { title, fields: html! {}, plan };
     Some(preview(viewer, fields, dialog, Tab::History, Tab::History.path()))
 }
 
@@ -148,8 +154,8 @@ fn preview(viewer: &Viewer, fields: &Fields, dialog: Dialog, tab: Tab, view: &st
                 p.bad { (language.of("Your token may not make this change.", "你的令牌无权进行此更改。")) }
                 p.actions { (cancel) }
             }
-            Err(reason) => {
-                p.held role="status" { (reason) }
+            Err(obstacle) => {
+                (obstacle.render(language))
                 p.actions { (cancel) }
             }
             Ok(plan) => {

@@ -1,42 +1,52 @@
 //! The weight and the draining of a node.
 
-use std::collections::BTreeMap;
-
 use kenger_types::api::{NodeDrain, NodeWeight, path};
 use kenger_types::{Node, NodeStatus, Weight};
 use maud::html;
 
-use super::scope::{Dialog, Plan, Scope, version, words};
+use super::conflict::ConflictCheck;
+use super::obstacle::Obstacle;
+use super::scope::{Dialog, Plan, Scope, Weights, version, words};
 use crate::format::percent;
+use crate::model::ListedNode;
 
 impl Scope<'_> {
     pub(super) fn weight(&self) -> Option<Dialog> {
-        let (language, node, ns) = (self.language, self.node()?, self.ns());
+        let language = self.language;
+        let listed = self.node()?;
+        let node = &listed.node;
         let address = node.host.authority(node.port);
-        let before = own_weight(node);
-        let given = self.fields.get("weight").map_or(Ok(before), |text| text.trim().parse::<Weight>());
-        let plan = given.map_err(|error| error.to_string()).map(|weight| {
-            let effects = vec![self.weight_effect(node, before, weight), self.after_restart(weight)];
-            let warning = (weight == Weight::ZERO).then(|| self.last_of_version(node)).flatten();
-            let body = NodeWeight::new(ns.clone(), node.host.clone(), node.port, Some(weight));
-            let command = words(["node", "weight", ns.as_str(), &address, &weight.get().to_string()]);
+        let before = own_weight(node).get().to_string();
+        let typed = self.fields.get("weight").unwrap_or(&before);
+        let check = ConflictCheck::of_part(self.fields, node.mod_revision, before.clone());
+
+        let plan = typed.trim().parse().map_err(Obstacle::from).map(|weight: Weight| {
+            let mut body = NodeWeight::new(self.ns().clone(), node.host.clone(), node.port, Some(weight));
+            body.if_revision = Some(check.base());
+            let command = words(["node", "weight", self.ns().as_str(), &address, &weight.get().to_string()]);
             Plan {
-                effects,
-                warnings: warning.into_iter().collect(),
+                effects: vec![self.weight_effect(listed, weight), self.after_restart(weight)],
+                warnings: self.weight_warning(listed, weight).into_iter().collect(),
+                has_conflict: check.has_conflict(),
                 ..Plan::new(path::NODE_WEIGHT, &body, command)
             }
         });
-        let value = self.field("weight").map_or_else(|| before.get().to_string(), str::to_owned);
+
         let fields = html! {
             label { (language.of("Weight (0 to 10000)", "权重（0 到 10000）")) " "
-                input type="number" name="weight" min="0" max="10000" value=(value); }
+                input.number name="weight" inputmode="numeric" value=(typed); }
+            (check.input(language))
         };
         let title = say!(language, "Set the weight of {address}", "设置 {address} 的权重");
         Some(Dialog { title, fields, plan })
     }
 
-    fn weight_effect(&self, node: &Node, before: Weight, weight: Weight) -> String {
-        let (language, ns, address) = (self.language, self.ns(), node.host.authority(node.port));
+    fn weight_effect(&self, listed: &ListedNode, weight: Weight) -> String {
+        let language = self.language;
+        let ns = self.ns();
+        let node = &listed.node;
+        let address = node.host.authority(node.port);
+
         if weight == Weight::ZERO {
             return say!(
                 language,
@@ -44,11 +54,11 @@ impl Scope<'_> {
                 "{address} 不再接收新请求，进行中的请求会处理完。"
             );
         }
-        if node.status == NodeStatus::Offline || node.draining_weight.is_some() {
+        if listed.is_down() || listed.is_not_serving || node.draining_weight.is_some() {
             return say!(
                 language,
-                "{address} gets no requests now. The weight counts when it is online and not draining.",
-                "{address} 现在不接收请求；恢复在线且不再排空后，权重才生效。"
+                "{address} does not serve now. The weight counts when it is online, healthy and not draining.",
+                "{address} 现在不提供服务；在线、健康且不再排空后，权重才生效。"
             );
         }
         if node.held {
@@ -58,7 +68,7 @@ impl Scope<'_> {
                 "{address} 不接收请求，因为流量划分中没有它的版本。"
             );
         }
-        let (from, to) = (percent(self.part_of(node, before)), percent(self.part_of(node, weight)));
+        let [from, to] = [node.weight, weight].map(|weight| percent(self.part_of(node, weight)));
         say!(
             language,
             "{address} gets {to} of the requests to {ns}; now it is {from}.",
@@ -79,75 +89,110 @@ impl Scope<'_> {
     }
 
     pub(super) fn drain(&self) -> Option<Dialog> {
-        let (language, node, ns) = (self.language, self.node()?, self.ns());
+        let language = self.language;
+        let listed = self.node()?;
+        let node = &listed.node;
         let address = node.host.authority(node.port);
-        let draining = node.draining_weight.is_none();
-        let mut command = words(["node", "drain", ns.as_str(), &address]);
-        let (title, effect) = if draining {
-            let effect = say!(
+
+        let effect = say!(
+            language,
+            "{address} gets no new requests while another node can serve, and finishes those in flight. This ends when its service registers again.",
+            "只要还有其他可用节点，{address} 就不再收到新请求；进行中的请求会处理完。服务重新注册后恢复。"
+        );
+        let plan = match node.draining_weight {
+            Some(_) => Err(Obstacle::Notice(say!(
                 language,
-                "{address} gets no new requests while another node can serve, and finishes those in flight. This ends when its service registers again.",
-                "只要还有其他可用节点，{address} 就不再收到新请求；进行中的请求会处理完。服务重新注册后恢复。"
-            );
-            (say!(language, "Drain {address}", "排空 {address}"), effect)
-        } else {
-            command.push("--undo".to_owned());
-            let effect = say!(
-                language,
-                "{address} gets requests by its weight again.",
-                "{address} 重新按权重接收请求。"
-            );
-            (say!(language, "End the draining of {address}", "取消排空 {address}"), effect)
+                "{address} is already draining.",
+                "{address} 已在排空中。"
+            ))),
+            None => Ok(Plan {
+                effects: vec![effect],
+                warnings: self.weight_warning(listed, Weight::ZERO).into_iter().collect(),
+                ..self.drain_plan(node, true)
+            }),
         };
-        let warning = draining.then(|| self.last_of_version(node)).flatten();
+        Some(Dialog { title: say!(language, "Drain {address}", "排空 {address}"), fields: html! {}, plan })
+    }
+
+    pub(super) fn end_drain(&self) -> Option<Dialog> {
+        let language = self.language;
+        let node = &self.node()?.node;
+        let address = node.host.authority(node.port);
+
+        let effect =
+            say!(language, "{address} gets requests by its weight again.", "{address} 重新按权重接收请求。");
+        let plan = match node.draining_weight {
+            Some(_) => Ok(Plan { effects: vec![effect], ..self.drain_plan(node, false) }),
+            None => {
+                Err(Obstacle::Notice(say!(language, "{address} is not draining.", "{address} 不在排空中。")))
+            }
+        };
+        let title = say!(language, "End the draining of {address}", "取消排空 {address}");
+        Some(Dialog { title, fields: html! {}, plan })
+    }
+
+    fn drain_plan(&self, node: &Node, draining: bool) -> Plan {
+        let ns = self.ns();
+        let mut command = words(["node", "drain", ns.as_str(), &node.host.authority(node.port)]);
+        command.extend((!draining).then(|| "--undo".to_owned()));
+
         let body = NodeDrain { draining, ..NodeDrain::new(ns.clone(), node.host.clone(), node.port, None) };
-        let plan = Plan {
-            effects: vec![effect],
-            warnings: warning.into_iter().collect(),
-            ..Plan::new(path::NODE_DRAIN, &body, command)
-        };
-        Some(Dialog { title, fields: html! {}, plan: Ok(plan) })
+        Plan::new(path::NODE_DRAIN, &body, command)
     }
 
-    fn node(&self) -> Option<&Node> {
+    fn node(&self) -> Option<&ListedNode> {
         let address = self.field("node")?;
-        self.nodes.iter().find(|node| node.host.authority(node.port) == address)
+        self.details.nodes.iter().find(|listed| listed.node.host.authority(listed.node.port) == address)
     }
 
-    /// Returns the percentage of the namespace's requests that a node gets with this weight.
+    /// Returns the percentage of the namespace's requests that a serving node gets with this weight.
     fn part_of(&self, node: &Node, weight: Weight) -> f64 {
-        let (weights, version) = (self.weights(Some((node.id, weight))), version(node));
+        let weights = self.serving_weights(Some((node.id, weight)));
+        let version = version(node);
         let of_version = weights.get(&version).copied().unwrap_or_default().max(1);
         let part = self.parts(&weights).get(&version).copied().unwrap_or_default();
         part * f64::from(weight.get()) / of_version as f64
     }
 
-    /// Returns a warning if no other node of the same version could take over the requests of a node.
-    fn last_of_version(&self, node: &Node) -> Option<String> {
-        let (language, now, after) =
-            (self.language, self.weights(None), self.weights(Some((node.id, Weight::ZERO))));
-        let version = version(node);
-        let has = |weights: &BTreeMap<_, u64>| weights.get(&version).is_some_and(|weight| *weight > 0);
-        if node.held || !has(&now) || has(&after) {
+    /// Returns a warning if the nodes that serve cannot take the requests after this change.
+    fn weight_warning(&self, listed: &ListedNode, weight: Weight) -> Option<String> {
+        let language = self.language;
+        let node = &listed.node;
+        if node.held || node.status == NodeStatus::Offline || node.weight == weight {
             return None;
         }
-        if after.values().all(|weight| *weight == 0) {
-            let text = "No other online node has a weight: requests fail with status 503, unless a draining or silent node can serve.";
-            return Some(
-                language
-                    .of(
-                        text,
-                        "其他在线节点都没有权重：除非排空中或没有心跳的节点仍可用，否则请求将返回 503。",
-                    )
-                    .to_owned(),
-            );
+
+        let version = version(node);
+        let changed = Some((node.id, weight));
+        let serving = self.serving_weights(changed);
+        let may_serve = |version: &str| self.details.standings.of(version).may_serve();
+        let total = |weights: &Weights| -> u64 {
+            weights.iter().filter(|(version, _)| may_serve(version.as_str())).map(|(_, weight)| weight).sum()
+        };
+
+        if weight == Weight::ZERO && total(&serving) == 0 {
+            return Some(say!(
+                language,
+                "No other node can serve: requests will fail, unless a draining node still responds.",
+                "没有其他可用节点：除非排空中的节点仍能响应，否则请求将会失败。"
+            ));
         }
-        let version = version.label();
-        Some(say!(
-            language,
-            "No other node of {version} can take over: the other versions get its requests.",
-            "{version} 没有其他可用节点：它的请求将由其他版本处理。"
-        ))
+        if weight == Weight::ZERO && serving.get(&version) == Some(&0) && !listed.is_down() {
+            let version = version.label();
+            return Some(say!(
+                language,
+                "No other node of {version} can take over: the other versions get its requests.",
+                "{version} 没有其他可用节点：它的请求将由其他版本处理。"
+            ));
+        }
+        // Half is the default of the gateways' `health_panic_percent`.
+        (2 * total(&serving) < total(&self.online_weights(changed))).then(|| {
+            say!(
+                language,
+                "Failing nodes will have most of the weight, so gateways may send them requests (panic mode).",
+                "故障节点将占大部分权重，网关可能会把请求发给它们（恐慌模式）。"
+            )
+        })
     }
 }
 

@@ -1,12 +1,10 @@
 //! Asks before a change of routes takes a password or an allow list from a path.
 
-use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
-
 use kenger_types::Reason;
 use kenger_types::route::Restrictions;
 use maud::{Markup, html};
 
+use super::fields::{Fields, digest};
 use crate::language::Language;
 
 const FIELD: &str = "allow-open";
@@ -20,10 +18,8 @@ pub(super) struct Opening {
 }
 
 impl Opening {
-    pub(super) fn new(loss: Reason, fields: &BTreeMap<String, String>) -> Self {
-        let mut hasher = DefaultHasher::new();
-        loss.text().hash(&mut hasher);
-        let digest = format!("{:x}", hasher.finish());
+    pub(super) fn new(loss: Reason, fields: &Fields) -> Self {
+        let digest = digest(loss.text());
         Self { is_confirmed: fields.get(FIELD) == Some(&digest), loss, digest }
     }
 

@@ -12,6 +12,7 @@ use maud::html;
 use serde_json::Value;
 
 use super::editor::Editor;
+use super::obstacle::Obstacle;
 use super::opening::Opening;
 use super::scope::{Dialog, Plan, words};
 use crate::diff::diff;
@@ -63,7 +64,7 @@ impl Editor<'_> {
             (self.name_input(language.of("Host and path", "主机与路径"), "shop.example.com/api"))
             label { (language.of("Namespace", "命名空间")) input type="text" name="target" value=(target); }
             (self.text_area(language.of("Options (TOML)", "选项（TOML）"), text, ROUTE_EXAMPLE))
-            (self.revision_input(revision(current)))
+            (self.conflict_check(revision(current)).input(language))
         };
         let name = self.name();
         let title = match current {
@@ -74,16 +75,16 @@ impl Editor<'_> {
     }
 
     /// Adds the namespace of the field to the options, unless they name another one.
-    fn set_target(&self, options: &mut Value, target: &str) -> Result<(), String> {
+    fn set_target(&self, options: &mut Value, target: &str) -> Result<(), Obstacle> {
         if target.is_empty() {
             return Ok(());
         }
         if let Some(written) = options.get(NAMESPACE).filter(|written| *written != target) {
-            return Err(say!(
+            return Err(Obstacle::Mistake(say!(
                 self.language,
                 "The options have namespace = {written}, but the field Namespace has {target}. Remove one of them.",
                 "选项中写的是 namespace = {written}，而“命名空间”一栏是 {target}。请删除其中一个。"
-            ));
+            )));
         }
         options[NAMESPACE] = target.into();
         Ok(())
@@ -93,7 +94,8 @@ impl Editor<'_> {
         let language = self.language;
         let name = route.name.as_str();
         let mut batch = ResourceBatch::default();
-        let base = self.base(route.mod_revision);
+        let check = self.conflict_check(route.mod_revision);
+        let base = check.base();
         batch.delete.push(ResourceDelete::new(route.key(), Some(base)));
 
         let warning = language.of(
@@ -104,12 +106,12 @@ impl Editor<'_> {
         let plan = Plan {
             warnings: vec![warning.to_owned()],
             diff: diff(language, &toml_text(&route.spec), ""),
-            has_conflict: self.has_conflict(route.mod_revision),
+            has_conflict: check.has_conflict(),
             ..self.plan(batch, command, loss)
         };
         Dialog {
             title: say!(language, "Delete the route {name}", "删除路由 {name}"),
-            fields: self.revision_input(route.mod_revision),
+            fields: check.input(language),
             plan: Ok(plan),
         }
     }
@@ -123,7 +125,7 @@ impl Editor<'_> {
             parse_toml(text).and_then(|spec| Ok(self.put::<Policy>(name.as_str(), current, spec, loss)?.0));
         let fields = html! {
             (self.text_area(language.of("Policy (TOML)", "策略（TOML）"), text, POLICY_EXAMPLE))
-            (self.revision_input(revision(current)))
+            (self.conflict_check(revision(current)).input(language))
         };
         Dialog { title: say!(language, "Save the policy of {name}", "保存 {name} 的策略"), fields, plan }
     }
@@ -135,9 +137,9 @@ impl Editor<'_> {
         current: Option<&Resource>,
         spec: Value,
         loss: Loss<'_>,
-    ) -> Result<(Plan, Spec), String> {
+    ) -> Result<(Plan, Spec), Obstacle> {
         let language = self.language;
-        let (key, spec) = normalize::<K>(name, spec).map_err(|error| error.to_string())?;
+        let (key, spec) = normalize::<K>(name, spec)?;
         let stored = current.map(|resource| resource.spec.clone()).unwrap_or_default();
         if spec == stored {
             return Err(self.unchanged());
@@ -145,9 +147,10 @@ impl Editor<'_> {
 
         let file = BTreeMap::from([(K::NAME, BTreeMap::from([(key.name.as_str(), &spec)]))]);
         let input = toml_text(&file);
+        let check = self.conflict_check(revision(current));
         let mut batch = ResourceBatch::default();
         batch.create_namespaces = true;
-        batch.put.push(ResourcePut::new(key, spec.clone(), Some(self.base(revision(current)))));
+        batch.put.push(ResourcePut::new(key, spec.clone(), Some(check.base())));
 
         let plan = Plan {
             effects: vec![
@@ -157,7 +160,7 @@ impl Editor<'_> {
             ],
             diff: diff(language, &toml_text(&stored), &toml_text(&spec)),
             input: Some(input),
-            has_conflict: self.has_conflict(revision(current)),
+            has_conflict: check.has_conflict(),
             ..self.plan(batch, words(["apply", "-"]), loss)
         };
         Ok((plan, spec))
@@ -180,12 +183,16 @@ fn revision(current: Option<&Resource>) -> Revision {
     current.map_or(Revision(0), |resource| resource.mod_revision)
 }
 
-fn parse_toml(text: &str) -> Result<Value, String> {
+fn parse_toml(text: &str) -> Result<Value, Obstacle> {
     /// Leaves room for spaces and comments. Parsing takes up to 100 times as much.
     const TOML_MAX_BYTES: usize = 4 * kenger_types::limits::RESOURCE_SPEC_MAX_BYTES;
 
     if text.len() > TOML_MAX_BYTES {
-        return Err(format!("the text must have at most {TOML_MAX_BYTES} bytes, not {}", text.len()));
+        return Err(Invalid(format!(
+            "the text must have at most {TOML_MAX_BYTES} bytes, not {}",
+            text.len()
+        ))
+        .into());
     }
     let table = toml::from_str(text).map_err(|error: toml::de::Error| {
         parse::syntax_error(text, error.span().unwrap_or_default().start, error.message())

@@ -2,26 +2,53 @@
 
 use std::collections::BTreeMap;
 
+use kenger_types::api::RolloutRequest;
 use kenger_types::policy::Policy;
+use kenger_types::standing::Standings;
 use kenger_types::version_check::VersionCheck;
-use kenger_types::{NamespaceName, Node, NodeId, NodeStatus, ServiceVersion, Weight, traffic};
+use kenger_types::{ApiError, NamespaceName, Node, NodeId, NodeStatus, ServiceVersion, Weight, traffic};
 use maud::Markup;
 use serde::Serialize;
 
+use super::fields::Fields;
+use super::obstacle::Obstacle;
 use super::opening::Opening;
 use crate::language::Language;
-use crate::model::Service;
+use crate::model::{ListedNode, Service};
 
-/// The name of the action in `do`, and the values of its fields.
-pub type Fields = BTreeMap<String, String>;
+/// The sum of the weights of each version's nodes.
+pub(super) type Weights = BTreeMap<ServiceVersion, u64>;
+
+/// What the actions on a namespace need to know besides its [`Service`].
+pub struct NamespaceDetails<'a> {
+    /// All registered nodes.
+    pub nodes: Vec<ListedNode>,
+    pub policy: Policy,
+    pub standings: Standings,
+    /// With automatic rollouts, the version that gets all requests if the split is removed.
+    pub stable: Option<ServiceVersion>,
+    /// Returns the error with which the API would reject the start of a rollout.
+    pub rollout_rejection: &'a dyn Fn(&RolloutRequest) -> Option<ApiError>,
+}
+
+#[cfg(test)]
+impl NamespaceDetails<'_> {
+    pub(crate) fn example(nodes: Vec<ListedNode>) -> Self {
+        Self {
+            nodes,
+            policy: Policy::default(),
+            standings: Standings::default(),
+            stable: None,
+            rollout_rejection: &|_| None,
+        }
+    }
+}
 
 /// The data that an action needs.
 pub(super) struct Scope<'a> {
     pub(super) language: Language,
     pub(super) service: &'a Service,
-    /// All nodes of the service.
-    pub(super) nodes: &'a [Node],
-    pub(super) policy: &'a Policy,
+    pub(super) details: &'a NamespaceDetails<'a>,
     pub(super) fields: &'a Fields,
 }
 
@@ -58,8 +85,7 @@ pub(super) struct Dialog {
     pub(super) title: String,
     /// The fields that the viewer can change.
     pub(super) fields: Markup,
-    /// Or the reason why the request would be wrong.
-    pub(super) plan: Result<Plan, String>,
+    pub(super) plan: Result<Plan, Obstacle>,
 }
 
 impl Scope<'_> {
@@ -71,24 +97,29 @@ impl Scope<'_> {
         self.fields.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
     }
 
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.details.nodes.iter().map(|listed| &listed.node)
+    }
+
     /// Returns the check that the API applies to the confirmed request.
     pub(super) fn version_check(&self) -> VersionCheck<'_> {
-        let nodes = self.nodes.iter().map(|node| (&node.metadata, node.status, node.weight));
+        let nodes = self.nodes().map(|node| (&node.metadata, node.status, node.weight));
         VersionCheck::new(nodes, self.service.namespace.split.as_ref().map(|split| &split.shares))
     }
 
-    /// Returns the sum of the weights of each version's online nodes. `changed`: a node that has another weight.
-    pub(super) fn weights(&self, changed: Option<(NodeId, Weight)>) -> BTreeMap<ServiceVersion, u64> {
-        let mut weights = BTreeMap::new();
-        for node in self.nodes.iter().filter(|node| node.status == NodeStatus::Online) {
-            let weight = changed.filter(|(id, _)| *id == node.id).map_or(node.weight, |(_, weight)| weight);
-            *weights.entry(version(node)).or_default() += u64::from(weight.get());
-        }
-        weights
+    /// Counts the nodes that serve: not those that are offline or failing. `changed`: a node that has another weight.
+    pub(super) fn serving_weights(&self, changed: Option<(NodeId, Weight)>) -> Weights {
+        let serving = self.details.nodes.iter().filter(|listed| !listed.is_down());
+        sum_weights(serving.map(|listed| &listed.node), changed)
+    }
+
+    /// As [`Self::serving_weights`], but also counts failing nodes, as the registry does.
+    pub(super) fn online_weights(&self, changed: Option<(NodeId, Weight)>) -> Weights {
+        sum_weights(self.nodes().filter(|node| node.status == NodeStatus::Online), changed)
     }
 
     /// Returns the percentage of the requests that each version gets if its nodes have these weights.
-    pub(super) fn parts(&self, weights: &BTreeMap<ServiceVersion, u64>) -> BTreeMap<ServiceVersion, f64> {
+    pub(super) fn parts(&self, weights: &Weights) -> BTreeMap<ServiceVersion, f64> {
         let split = self.service.namespace.split.as_ref();
         let requests = split.map_or_else(|| weights.clone(), |split| split.shares.requests(weights));
         let all = requests.values().sum();
@@ -98,6 +129,15 @@ impl Scope<'_> {
 
 pub(super) fn words<const N: usize>(words: [&str; N]) -> Vec<String> {
     words.map(str::to_owned).into()
+}
+
+fn sum_weights<'a>(nodes: impl Iterator<Item = &'a Node>, changed: Option<(NodeId, Weight)>) -> Weights {
+    let mut weights = Weights::new();
+    for node in nodes {
+        let weight = changed.filter(|(id, _)| *id == node.id).map_or(node.weight, |(_, weight)| weight);
+        *weights.entry(version(node)).or_default() += u64::from(weight.get());
+    }
+    weights
 }
 
 /// Returns the body of a request. It cannot fail, because all keys are strings.

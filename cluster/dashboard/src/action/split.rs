@@ -1,6 +1,6 @@
 //! The split of a namespace.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_types::api::{SplitClear, SplitSet, path};
 use kenger_types::name::version_label;
@@ -9,8 +9,11 @@ use kenger_types::split::OTHER_VERSIONS;
 use kenger_types::{Invalid, Node, NodeStatus, ServiceVersion, Share, Shares, traffic};
 use maud::html;
 
+use super::conflict::ConflictCheck;
+use super::fields::digest;
+use super::obstacle::Obstacle;
 use super::scope::{Dialog, Plan, Scope, words};
-use crate::format::percent;
+use crate::format::{join, percent};
 use crate::language::Language;
 
 /// Fields with the share of a version begin with this.
@@ -18,53 +21,108 @@ const SHARE: &str = "share.";
 
 impl Scope<'_> {
     pub(super) fn split(&self) -> Dialog {
-        let (language, ns) = (self.language, self.ns());
-        let is_first = !self.fields.keys().any(|name| name.starts_with(SHARE));
-        let given = self.present_shares().into_iter().map(|(version, share)| {
-            let typed = self.fields.get(&format!("{SHARE}{version}")).map(|share| share.trim().to_owned());
-            (version, if is_first { share } else { typed.unwrap_or_default() })
-        });
-        let given: BTreeMap<String, String> = given.collect();
-        let label = |version: &str| match version {
-            OTHER_VERSIONS => language.of("All others", "其他所有版本").to_owned(),
-            _ => version_label(version).to_owned(),
-        };
+        let language = self.language;
+        let ns = self.ns();
+        let given = self.given_shares();
+        let check = self.split_check();
+
         let plan = self.shares(&given).map(|shares| {
-            let effects = shares.iter().map(|(version, share)| {
-                let version = label(version.as_str());
-                match share {
-                    Share::NONE => say!(language, "{version}: no requests", "{version}：不接收请求"),
-                    _ => say!(
-                        language,
-                        "{version}: {share} of the requests to {ns}",
-                        "{version}：{ns} {share} 的流量"
-                    ),
-                }
-            });
-            let held =
-                language.of("Versions that are not listed get no requests.", "未列出的版本不接收请求。");
-            let is_complete = shares.iter().any(|(version, _)| version.as_str() == OTHER_VERSIONS);
             let arguments = shares.iter().map(|(version, share)| format!("{}={share}", version.label()));
             let command = words(["split", "set", ns.as_str()]).into_iter().chain(arguments).collect();
+            let body =
+                SplitSet { if_revision: Some(check.base()), ..SplitSet::new(ns.clone(), shares.clone()) };
             Plan {
-                effects: effects.chain((!is_complete).then(|| held.to_owned())).collect(),
-                ..Plan::new(path::SPLIT_SET, &SplitSet::new(ns.clone(), shares.clone()), command)
+                effects: self.split_effects(&shares),
+                warnings: self.split_warnings(&shares),
+                has_conflict: check.has_conflict(),
+                ..Plan::new(path::SPLIT_SET, &body, command)
             }
         });
+
+        let mut sorted: Vec<_> = given.iter().collect();
+        sorted.sort_by_key(|(version, _)| *version == OTHER_VERSIONS);
         let fields = html! {
-            @for (version, share) in &given {
-                label { (label(version)) " "
-                    input type="number" name=(format!("{SHARE}{version}")) min="0" max="100" step="any" value=(share); " %" }
-            }
+            // The ids keep each typed share with its version when another version appears.
+            @for (version, share) in sorted { label id=(format!("share-{}", digest(version))) {
+                (label(language, version)) " "
+                input.number name=(format!("{SHARE}{version}")) inputmode="decimal" value=(share); " %"
+            } }
+            (check.input(language))
         };
         Dialog { title: say!(language, "Split the traffic of {ns}", "划分 {ns} 的流量"), fields, plan }
     }
 
+    fn split_effects(&self, shares: &Shares) -> Vec<String> {
+        let language = self.language;
+        let ns = self.ns();
+        let effect = |(version, share): (&ServiceVersion, Share)| {
+            let version = label(language, version.as_str());
+            match share {
+                Share::NONE => say!(language, "{version}: no requests", "{version}：不接收请求"),
+                _ => say!(
+                    language,
+                    "{version}: {share} of the requests to {ns}",
+                    "{version}：{ns} {share} 的流量"
+                ),
+            }
+        };
+
+        let mut effects: Vec<_> = shares.iter().map(effect).collect();
+        if !shares.lists(&version_of(OTHER_VERSIONS)) {
+            effects.push(say!(
+                language,
+                "Versions that are not listed get no requests.",
+                "未列出的版本不接收请求。"
+            ));
+        }
+        effects
+    }
+
+    /// Names the shares that no node serves.
+    fn split_warnings(&self, shares: &Shares) -> Vec<String> {
+        let language = self.language;
+        let serving = self.serving_weights(None).into_iter().filter(|(_, weight)| *weight > 0);
+        let served: BTreeSet<_> =
+            serving.filter_map(|(version, _)| shares.position(version.as_str())).collect();
+        let receiving = shares.iter().enumerate().filter(|(_, (_, share))| *share > Share::NONE);
+        let (served, unserved): (Vec<_>, Vec<_>) =
+            receiving.partition(|(position, _)| served.contains(position));
+
+        if served.is_empty() {
+            return vec![say!(
+                language,
+                "No version with a share has a node that serves: requests may fail.",
+                "有流量的版本都没有可用节点：请求可能会失败。"
+            )];
+        }
+        let warning = |(_, (version, share)): (usize, (&ServiceVersion, Share))| {
+            let version = label(language, version.as_str());
+            say!(
+                language,
+                "{version}: no node serves, so the other versions get this {share} for now.",
+                "{version}：没有可用节点，这 {share} 的流量暂时由其他版本处理。"
+            )
+        };
+        unserved.into_iter().map(warning).collect()
+    }
+
     pub(super) fn clear(&self) -> Dialog {
-        let (language, ns) = (self.language, self.ns());
-        let (weights, now) = (self.weights(None), self.parts(&self.weights(None)));
+        let language = self.language;
+        let ns = self.ns();
+        let mut weights = self.serving_weights(None);
+        let now = self.parts(&weights);
+        let mut effects = Vec::new();
+        let mut warnings = Vec::new();
+
+        if let Some(stable) = &self.details.stable {
+            weights = [(stable.clone(), 1)].into();
+            effects.push(say!(
+                language,
+                "{ns} has automatic rollouts, so all other versions stay on standby.",
+                "{ns} 启用了自动发布，因此其他版本都保持待命。"
+            ));
+        }
         let all: u64 = weights.values().sum();
-        let (mut effects, mut warnings) = (Vec::new(), Vec::new());
         for (version, weight) in weights.iter().filter(|(_, weight)| **weight > 0) {
             let (part, label) = (percent(traffic::percent(*weight, all)), version.label());
             if now.get(version).is_none_or(|part| *part > 0.0) {
@@ -83,59 +141,105 @@ impl Scope<'_> {
             let text = "The rules of the split, and its key for sticky users, are deleted, too.";
             warnings.push(language.of(text, "流量划分的规则和用户粘性设置也会被删除。").to_owned());
         }
-        let command = words(["split", "clear", ns.as_str()]);
-        let plan =
-            Plan { effects, warnings, ..Plan::new(path::SPLIT_CLEAR, &SplitClear::new(ns.clone()), command) };
+
+        let check = self.split_check();
+        let body = SplitClear { ns: ns.clone(), if_revision: Some(check.base()) };
+        let plan = Plan {
+            effects,
+            warnings,
+            has_conflict: check.has_conflict(),
+            ..Plan::new(path::SPLIT_CLEAR, &body, words(["split", "clear", ns.as_str()]))
+        };
         Dialog {
             title: say!(language, "Remove the split of {ns}", "取消 {ns} 的流量划分"),
-            fields: html! {},
+            fields: check.input(language),
             plan: Ok(plan),
         }
     }
 
-    /// Reads the shares of the versions. Versions with an empty field divide the rest, unless they have lost a rollout.
-    fn shares(&self, given: &BTreeMap<String, String>) -> Result<Shares, String> {
-        let text = |error: Invalid| error.to_string();
-        let held = |version: &str| {
+    /// For the actions that overwrite the split.
+    pub(super) fn split_check(&self) -> ConflictCheck {
+        let language = self.language;
+        let namespace = &self.service.namespace;
+        let text = match &namespace.split {
+            Some(split) => {
+                let shares =
+                    split.shares.iter().map(|(version, share)| format!("{}={share}", version.label()));
+                let sticky = split.sticky.iter().map(|key| format!("sticky={key}"));
+                join(language, shares.chain(split.rules.iter().map(ToString::to_string)).chain(sticky))
+            }
+            None => language.of("no split", "不划分流量").to_owned(),
+        };
+        ConflictCheck::of_part(self.fields, namespace.mod_revision, text)
+    }
+
+    /// Returns the text of each version's field. A field stays when the nodes of its version leave.
+    fn given_shares(&self) -> BTreeMap<String, String> {
+        let typed = self.fields.iter().filter_map(|(name, share)| Some((name.strip_prefix(SHARE)?, share)));
+        let typed = typed.filter(|(version, _)| version.parse::<ServiceVersion>().is_ok());
+        let typed: Vec<_> =
+            typed.map(|(version, share)| (version.to_owned(), share.trim().to_owned())).collect();
+
+        let mut shares = self.present_shares();
+        if !typed.is_empty() {
+            shares.values_mut().for_each(String::clear);
+            shares.extend(typed);
+        }
+        shares
+    }
+
+    /// Reads the shares of the versions. Those with an empty field belong to "all others", unless they have lost a rollout.
+    /// If that field is empty too, it gets the rest.
+    fn shares(&self, given: &BTreeMap<String, String>) -> Result<Shares, Obstacle> {
+        let language = self.language;
+        let is_held = |version: &str| {
             let split = self.service.namespace.split.as_ref();
             split.is_some_and(|split| split.shares.iter().any(|it| it == (&version_of(version), Share::NONE)))
         };
-        let (mut shares, mut has_rest) = (BTreeMap::new(), self.service.more_versions > 0);
+
+        let mut shares = BTreeMap::new();
+        let mut has_others = self.service.more_versions > 0;
         for (version, share) in given {
-            if share.is_empty() && !held(version) {
-                has_rest = true;
-                continue;
+            if !share.is_empty() {
+                let invalid = |error: Invalid| Obstacle::in_field(label(language, version), &error);
+                shares.insert(version_of(version), share.parse().map_err(invalid)?);
+            } else if version != OTHER_VERSIONS && is_held(version) {
+                shares.insert(version_of(version), Share::NONE);
+            } else {
+                has_others |= version != OTHER_VERSIONS;
             }
-            let share = if share.is_empty() { Share::NONE } else { share.parse().map_err(text)? };
-            shares.insert(version_of(version), share);
         }
-        let shares = match has_rest {
-            true => Shares::with_rest(shares, version_of(OTHER_VERSIONS)),
-            false => shares.try_into(),
+
+        let others = version_of(OTHER_VERSIONS);
+        let shares = match has_others && !shares.contains_key(&others) {
+            true => Shares::with_rest(shares, others)?,
+            false => shares.try_into()?,
         };
-        let shares = shares.map_err(text)?;
         self.version_check().split(&shares, &[])?;
-        let serves = |node: &Node| {
-            let version = node.metadata.version().unwrap_or_default();
-            node.status == NodeStatus::Online && shares.of(version) > Share::NONE
-        };
-        if self.nodes.iter().any(serves) {
+
+        let has_share = |node: &Node| shares.of(node.metadata.version().unwrap_or_default()) > Share::NONE;
+        if self.nodes().any(|node| node.status == NodeStatus::Online && has_share(node)) {
             return Ok(shares);
         }
-        let text = "No version with a share has a node online. Start a node first.";
-        Err(self.language.of(text, "有流量的版本都没有在线节点。请先启动节点。").to_owned())
+        Err(Obstacle::Mistake(say!(
+            language,
+            "No version with a share has a node online. Start a node first.",
+            "有流量的版本都没有在线节点。请先启动节点。"
+        )))
     }
 
     /// Returns the shares in percent: those of the split, or else by the weights of the nodes. Versions without one are empty.
     fn present_shares(&self) -> BTreeMap<String, String> {
-        let mut shares: BTreeMap<String, String> =
-            self.service.versions.keys().map(|name| (name.clone(), String::new())).collect();
+        let names = self.service.versions.keys().map(String::as_str).chain([OTHER_VERSIONS]);
+        let mut shares: BTreeMap<_, _> = names.map(|name| (name.to_owned(), String::new())).collect();
         if let Some(split) = &self.service.namespace.split {
-            let listed = split.shares.iter().filter(|(version, _)| version.as_str() != OTHER_VERSIONS);
-            shares.extend(listed.map(|(version, share)| (version.as_str().to_owned(), number(share))));
+            shares.extend(
+                split.shares.iter().map(|(version, share)| (version.as_str().to_owned(), number(share))),
+            );
             return shares;
         }
-        let weights = self.weights(None);
+
+        let weights = self.serving_weights(None);
         let all: u64 = weights.values().sum();
         let percent = |weight: u64| (weight * 100).checked_div(all).unwrap_or_default();
         // The largest one gets what rounding leaves over.
@@ -146,6 +250,13 @@ impl Scope<'_> {
             shares.insert(version.as_str().to_owned(), share.to_string());
         }
         shares
+    }
+}
+
+fn label(language: Language, version: &str) -> &str {
+    match version {
+        OTHER_VERSIONS => language.of("All others", "其他所有版本"),
+        _ => version_label(version),
     }
 }
 
@@ -182,24 +293,16 @@ pub(super) fn number(share: Share) -> String {
 mod tests {
     use std::sync::Arc;
 
-    use kenger_types::Timestamp;
-    use kenger_types::policy::Policy;
     use serde_json::{from_value, json};
 
     use super::*;
-    use crate::model::{example_rollout, example_service};
+    use crate::NamespaceDetails;
+    use crate::model::{example_node, example_rollout, example_service};
 
     #[test]
     fn removing_a_split_warns_of_a_version_that_has_lost_its_rollout() {
-        let at = Timestamp::from_unix_ms(0);
-        let nodes: [Node; 3] = [1, 2, 3].map(|id| {
-            let node = json!({
-                "id": id, "ns": "web", "host": "127.0.0.1", "port": id, "weight": 100, "registered_weight": 100,
-                "status": "online", "metadata": {"version": format!("v{id}")},
-                "created_at": at, "updated_at": at, "mod_revision": 1,
-            });
-            from_value(node).unwrap()
-        });
+        let details =
+            NamespaceDetails::example([1, 2, 3].map(|id| example_node(id, &format!("v{id}"))).into());
         let split = json!({"shares": {"v1": 100, "v2": 0, "v3": 0}, "rules": [], "salt": 1});
 
         for (state, text) in [
@@ -212,8 +315,7 @@ mod tests {
             let scope = Scope {
                 language: Language::English,
                 service: &service,
-                nodes: &nodes,
-                policy: &Policy::default(),
+                details: &details,
                 fields: &BTreeMap::new(),
             };
 

@@ -8,5 +8,5 @@ mod steer;
 
 pub(crate) use accept::accept;
 pub(crate) use list::list;
-pub(crate) use start::start;
+pub(crate) use start::{check_start, start};
 pub(crate) use steer::{abort, pause, promote, resume};

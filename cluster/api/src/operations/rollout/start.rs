@@ -1,8 +1,9 @@
 //! `rollout/start`
 
-use kenger_cluster::state::{NamespaceRecord, Output, State as Registry};
+use kenger_cluster::state::{Command, NamespaceRecord, Output, State as Registry};
 use kenger_cluster::{Committed, ProposeError, RolloutPlan};
 use kenger_types::api::{RolloutDetails, RolloutRequest};
+use kenger_types::gateway::{Gateway, WithDiagnostics};
 use kenger_types::inventory::ROLLBACK;
 use kenger_types::rollout::{AUTO_ROLLOUT_AUTHOR, Rollout};
 use kenger_types::{ErrorCode, Extended, Invalid, Revision};
@@ -12,7 +13,7 @@ use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
 use crate::operations::versions::Versions;
-use crate::operations::{At, Authorized, Result, propose, role};
+use crate::operations::{At, Authorized, Result, dry_run, propose, role};
 
 type Started = At<Extended<Rollout, RolloutDetails>>;
 
@@ -95,9 +96,7 @@ async fn propose_start(
     state: &Registry,
     request: RolloutRequest,
 ) -> Result<Result<Committed, ProposeError>> {
-    // Never `NotReady`: the client would try the next member, and an old one only reports an unknown field.
-    let conflict = |error: Invalid| HttpError::new(ErrorCode::Conflict, error.to_string());
-    let mut plan = RolloutPlan::new(state, request).map_err(conflict)?;
+    let mut plan = plan(state, request)?;
     if caller.has_reason(ROLLBACK) {
         plan.mark_as_rollback();
     }
@@ -108,10 +107,27 @@ async fn propose_start(
         gateways = api.member().gateways().await?;
     }
 
-    let command = plan
-        .into_command(&gateways, caller.name())
-        .map_err(|reason| HttpError::coded(ErrorCode::Conflict, reason))?;
-    Ok(propose(api, caller, command).await)
+    Ok(propose(api, caller, command(plan, &gateways, caller)?).await)
+}
+
+/// Fails as [`start`] would with this state and these gateways, but changes nothing.
+pub(crate) fn check_start(
+    state: &Registry,
+    caller: &Caller,
+    request: RolloutRequest,
+    gateways: &[WithDiagnostics<Gateway>],
+) -> Result<()> {
+    dry_run(state, command(plan(state, request)?, gateways, caller)?)
+}
+
+fn plan(state: &Registry, request: RolloutRequest) -> Result<RolloutPlan<'_>> {
+    // Never `NotReady`: the client would try the next member, and an old one only reports an unknown field.
+    let conflict = |error: Invalid| HttpError::new(ErrorCode::Conflict, error.to_string());
+    RolloutPlan::new(state, request).map_err(conflict)
+}
+
+fn command(plan: RolloutPlan<'_>, gateways: &[WithDiagnostics<Gateway>], caller: &Caller) -> Result<Command> {
+    plan.into_command(gateways, caller.name()).map_err(|reason| HttpError::coded(ErrorCode::Conflict, reason))
 }
 
 fn started(committed: &Committed) -> Result<Started> {

@@ -1,8 +1,6 @@
 //! `rollout/pause`, `resume`, `abort` and `promote`: the decisions of operators.
 
-use kenger_cluster::state::{
-    Command, NamespaceKey, Proposal, RolloutAction, RolloutReason, SeenRollout, State as Registry,
-};
+use kenger_cluster::state::{Command, NamespaceKey, RolloutAction, RolloutReason, SeenRollout};
 use kenger_types::api::{RolloutPromote, RolloutSelect};
 use kenger_types::inventory::AWAIT_MACHINES;
 use kenger_types::reason;
@@ -14,7 +12,7 @@ use super::release::{change, check_release, last_rollout};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
-use crate::operations::{At, Authorized, Result, role};
+use crate::operations::{At, Authorized, Result, dry_run, role};
 
 /// Maximum number of proposals for one conditional promotion. One has no effect if the leader blocks or unblocks the rollout
 /// at the same moment.
@@ -80,7 +78,8 @@ pub(crate) async fn promote(
             }
             check_position(&request, rollout)?;
         }
-        decision.dry_run(&state)?;
+        // The state machine skips its checks for a command with `seen`.
+        dry_run(&state, decision.command(None))?;
 
         let seen = last.map(|it| SeenRollout { id: it.id, step: it.step, state: it.state });
         let (revision, namespace) = change(api, caller, decision.command(seen)).await?;
@@ -159,11 +158,5 @@ impl Decision {
     async fn apply(&self, api: &Api, caller: &Caller) -> Result<At<Rollout>> {
         let (revision, namespace) = change(api, caller, self.command(None)).await?;
         Ok(At::new(revision, last_rollout(&namespace)?))
-    }
-
-    /// Fails if [`Decision::apply`] would be rejected. The state machine skips these checks for a command with `seen`.
-    fn dry_run(&self, state: &Registry) -> Result<()> {
-        state.clone().apply(&Proposal::new(0, self.command(None))).result?;
-        Ok(())
     }
 }
