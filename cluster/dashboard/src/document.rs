@@ -11,7 +11,7 @@ use crate::navigation::{Tab, navigation};
 use crate::view::Part;
 
 /// Served as `/ui/page.js` and `/ui/page.css`.
-pub const SCRIPT: &str = include_str!("page.js");
+pub const SCRIPT: &str = concat!(include_str!("dialog.js"), include_str!("page.js"));
 pub const STYLE: &str = include_str!("page.css");
 
 /// The letter K.
@@ -143,11 +143,32 @@ fn page(language: Language, title: &str, content: &Markup) -> String {
                 link rel="stylesheet" href="/ui/page.css";
                 script src="/ui/page.js" defer {}
             }
-            body data-errors=[headlines(language)] data-lost=(language.of(
-                "No response. Check whether the change was made before you try again.",
-                "没有响应。重试之前，请先检查更改是否已生效。"
-            )) { (content) }
+            (body(language, content))
         }
     };
     page.into_string()
+}
+
+/// The attributes are the texts of `dialog.js`.
+fn body(language: Language, content: &Markup) -> Markup {
+    let lost = language.of(
+        "No response. Check whether the change was made before you try again.",
+        "没有响应。重试之前，请先检查更改是否已生效。",
+    );
+    let unavailable =
+        language.of("The member does not respond. Nothing has been changed.", "成员没有响应，未做任何更改。");
+    let changed = language.of(
+        "The effect has changed just now, so nothing was sent. Check it, and confirm again.",
+        "此操作的影响刚刚发生了变化，因此尚未执行。请检查后再次确认。",
+    );
+    let logged_out = language.of(
+        "Your session has ended. Log in again to continue with what you have typed.",
+        "会话已结束。重新登录后可继续编辑，已输入的内容不会丢失。",
+    );
+    let discard = language.of("Discard what you have typed?", "要放弃已输入的内容吗？");
+
+    html! {
+        body data-errors=[headlines(language)] data-lost=(lost) data-unavailable=(unavailable) data-changed=(changed)
+            data-logged-out=(logged_out) data-discard=(discard) { (content) }
+    }
 }

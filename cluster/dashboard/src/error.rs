@@ -38,7 +38,7 @@ pub(crate) fn describe(language: Language, error: &ApiError) -> Markup {
     }
 }
 
-/// Returns the headlines by error code as a JSON object, for the errors that `page.js` gets from the API.
+/// Returns the headlines by error code as a JSON object, for the errors that `dialog.js` gets from the API.
 pub(crate) fn headlines(language: Language) -> Option<String> {
     let entry =
         |(code, headline): &(ErrorCode, &str)| Some((json!(code).as_str()?.to_owned(), json!(headline)));

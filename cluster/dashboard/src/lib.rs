@@ -1,7 +1,7 @@
 //! The dashboard of a member: turns data into HTML. It has no I/O; `kenger-api` collects the data and serves the pages.
 //!
 //! A view consists of *parts*, each an element with an id. While a view is open, the member sends the parts that have changed,
-//! and `page.js` replaces them.
+//! and `page.js` replaces them. `dialog.js` shows actions. Both are served as one script.
 //!
 //! Each text stands in the code in English and Chinese. The reasons of the leader and the gateways are declared in both
 //! languages in `kenger_types::reason`.

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 
 use crate::model::{OpenedAt, Viewer};
 
-/// Returns a link to an action. `page.js` opens it as a dialog.
+/// Returns a link to an action. `dialog.js` opens it as a dialog.
 pub(crate) fn dialog_link(text: &str, action: &str, fields: &[(&str, &str)]) -> Markup {
     let mut query = form_urlencoded::Serializer::new(String::new());
     query.append_pair("do", action).extend_pairs(fields);

@@ -1,7 +1,7 @@
 //! Actions: what the viewer can change. Each is shown with its effect and with the `kengerctl` line that does the same, before
 //! anything happens.
 //!
-//! `page.js` requests the preview again when the viewer changes a field, and sends the confirmed request to the API.
+//! `dialog.js` requests the preview again when the viewer changes a field, and sends the confirmed request to the API.
 //!
 //! Modules use each other in one direction: `fields` ← `conflict`, `obstacle`, `opening` ← `scope` ← `editor`, `node`,
 //! `rollout`, `split` ← `config`, `resource`, `start`.
@@ -22,6 +22,7 @@ mod start;
 use kenger_types::api::path;
 use kenger_types::audit::{AuditEntry, Undo};
 use kenger_types::config::ConfigEntry;
+use kenger_types::limits::BODY_MAX_BYTES;
 use kenger_types::resource::Resource;
 use kenger_types::text::shell_word;
 use kenger_types::{ApiError, Reason};
@@ -142,7 +143,9 @@ fn preview(viewer: &Viewer, fields: &Fields, dialog: Dialog, tab: Tab, view: &st
 
     let html = html! {
         h2 #action-title { (dialog.title) }
-        form.fields data-fields method="post" action="/ui/preview" {
+        // With autocomplete, browsers would store the fields.
+        form.fields data-fields method="post" action="/ui/preview" autocomplete="off" data-max-bytes=(BODY_MAX_BYTES)
+            data-too-large=(format!("the text is too large: a request has at most {BODY_MAX_BYTES} bytes")) {
             @for name in ["do", "ns", "node", "name", "revision"] {
                 @if let Some(value) = fields.get(name) { input type="hidden" name=(name) value=(value); }
             }
@@ -240,6 +243,6 @@ mod tests {
     #[test]
     fn the_script_knows_the_error_code_of_a_conflict() {
         let code = scope::json(&ErrorCode::RevisionMismatch).replace('"', "'");
-        assert!(include_str!("../page.js").contains(&code), "{code}");
+        assert!(crate::SCRIPT.contains(&code), "{code}");
     }
 }
