@@ -3,7 +3,7 @@
 // What the viewer types exists only in the form, never in the browser's storage.
 
 const TYPING_MS = 150;
-const LOGIN = 'form[data-send="/ui/login"]';
+const LOGIN = 'form[data-send="/ui/login"]:not(#token-offer)';
 
 const dialog = document.getElementById('dialog');
 // Actions open in a dialog, or fill a page of their own in a new tab.

@@ -39,7 +39,8 @@ pub fn document(
             (navigation(viewer, tab))
             div.account {
                 (switch(language))
-                @if viewer.has_token {
+                @if let Some(name) = &viewer.token_name {
+                    span.token { (say!(language, "Token: {name}", "令牌：{name}")) }
                     form data-send="/ui/logout" data-body="{}" {
                         button type="submit" { (language.of("Log out", "退出登录")) } output.bad role="alert" {}
                     }
@@ -47,6 +48,7 @@ pub fn document(
             }
         }
         div.content {
+            @if viewer.token_name.is_some() { (token_offer(language)) }
             @if is_live { p #connection role="status" hidden {
                 (language.of("The connection is lost, so the data is stale. Reconnecting …", "连接已断开，数据不是最新的，正在重试……"))
             } }
@@ -116,9 +118,24 @@ pub fn error_page(language: Language, error: Option<&ApiError>) -> String {
             Some(error) => (describe(language, error)),
             None => (language.of("The member sent an unexpected response.", "成员返回了意外的响应。")),
         } }
+        (token_offer(language))
         p.actions { a href="/ui/" { (Tab::Overview.title(language)) } }
     } };
     page(language, "", &content)
+}
+
+/// Asks before the token of a link replaces the session. `page.js` fills it in and shows it.
+fn token_offer(language: Language) -> Markup {
+    html! { form #token-offer data-send="/ui/login" data-body="{}" role="alert" hidden {
+        p { (language.of(
+            "This link contains a token, but you are already logged in. Log in with the link's token instead?",
+            "此链接带有令牌，但你已经登录。要改用链接中的令牌登录吗？"
+        )) }
+        input type="hidden" name="token";
+        button type="submit" { (language.of("Use the link's token", "使用链接中的令牌")) } " "
+        button type="reset" { (language.of("Keep my session", "保持当前会话")) }
+        output.bad role="alert" {}
+    } }
 }
 
 /// Links to the same page in the other language.

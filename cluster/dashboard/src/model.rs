@@ -31,8 +31,8 @@ pub struct Viewer {
     pub may_edit: bool,
     pub may_read_config: bool,
     pub is_cluster_admin: bool,
-    /// The viewer has sent a token, and can log out.
-    pub has_token: bool,
+    /// `None` if the cluster needs no token.
+    pub token_name: Option<String>,
     /// The page was opened through a gateway, which finds another member if this one fails.
     pub is_passed_on: bool,
     pub opened_at: OpenedAt,
@@ -70,7 +70,7 @@ impl Viewer {
             may_edit: false,
             may_read_config: false,
             is_cluster_admin: false,
-            has_token: false,
+            token_name: None,
             is_passed_on: false,
             opened_at: OpenedAt::ListedAddress,
             now: Timestamp::from_unix_ms(0),
@@ -134,6 +134,8 @@ pub struct Service {
     pub namespace: Namespace,
     /// The reason of its last rollout.
     pub rollout_reason: Option<Reason>,
+    /// The token's role applies to it, and to all that are released together with it.
+    pub may_steer: bool,
     /// By version; empty for nodes without one. Those with the most nodes, if there are very many.
     pub versions: BTreeMap<String, VersionNodes>,
     /// The number of versions that are not in the list.
@@ -369,6 +371,7 @@ pub(crate) fn example_service(rollout: Option<Rollout>) -> Service {
         nodes: VersionNodes::default(),
         events: Vec::new(),
         rollout_reason: None,
+        may_steer: true,
     }
 }
 

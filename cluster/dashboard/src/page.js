@@ -7,6 +7,7 @@ const SILENCE_MS = 12000;
 
 const connection = document.getElementById('connection');
 const tooltip = document.getElementById('tooltip');
+const tokenOffer = document.getElementById('token-offer');
 let events, retry;
 
 function parse(html) {
@@ -138,11 +139,17 @@ function logInByLink() {
   const token = new URLSearchParams(location.hash.slice(1)).get('token');
   if (!token) return;
   history.replaceState(null, '', location.pathname + location.search);
-  const login = document.querySelector(LOGIN);
+  const login = tokenOffer ?? document.querySelector(LOGIN);
   if (!login) return;
   login.elements.token.value = token;
-  login.requestSubmit();
+  if (login === tokenOffer) login.hidden = false;
+  else login.requestSubmit();
 }
+
+tokenOffer?.addEventListener('reset', () => {
+  tokenOffer.hidden = true;
+  tokenOffer.elements.token.value = '';
+});
 
 window.addEventListener('hashchange', logInByLink);
 logInByLink();

@@ -145,7 +145,7 @@ fn panel(viewer: &Viewer, figures: &Figures, service: &Service, rollout: &Rollou
         article.rollout.(state_class(rollout.state)) id=(format!("rollout-{}", service.namespace.id)) {
             div.heading {
                 h2 { (namespace_link(name)) " " (versions_text(rollout)) " " em { (summary(language, rollout)) } }
-                @if viewer.may_edit && rollout.state.is_active() { p.actions {
+                @if viewer.may_edit && service.may_steer && rollout.state.is_active() { p.actions {
                     (actions(language, name, rollout, now.is_some_and(|now| !now.extension.changed_paths.is_empty())))
                 } }
             }

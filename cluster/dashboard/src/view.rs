@@ -172,6 +172,7 @@ mod tests {
             nodes,
             events: Vec::new(),
             rollout_reason: None,
+            may_steer: false,
         }
     }
 

@@ -182,7 +182,8 @@ impl Authenticator {
 
         let table = self.tokens();
         let hash = table.hashes().find(|hash| session.belongs_to(secret, hash));
-        hash.and_then(|hash| self.caller(&table, &hash, Some(id))).unwrap_or_else(|| Err(session_ended()))
+        // The token's own error would list the browser as a client that still sends it, which it does not.
+        hash.and_then(|hash| self.caller(&table, &hash, Some(id))?.ok()).ok_or_else(session_ended)
     }
 
     fn caller(

@@ -36,7 +36,7 @@ pub(super) fn preview(
             caller.check_config()?;
             let current = state.config_entry(name).filter(|_| caller.may_read_key(name)).map(|it| it.view());
             let may_edit = name.parse::<ConfigKey>().map_or(true, |key| caller.check_write_key(&key).is_ok());
-            kenger_page::config_action(&Viewer { may_edit, ..*viewer }, current.as_ref(), fields)
+            kenger_page::config_action(&Viewer { may_edit, ..viewer.clone() }, current.as_ref(), fields)
         }
         "route" | "delete-route" => {
             caller.check_unscoped()?;
@@ -59,7 +59,7 @@ pub(super) fn preview(
                 let loss = loss_of(&command);
                 let rejection = dry_run(state, command).err().map(ApiError::from);
                 kenger_page::undo_action(
-                    &Viewer { may_edit: true, ..*viewer },
+                    &Viewer { may_edit: true, ..viewer.clone() },
                     &entry,
                     loss,
                     rejection,
@@ -71,7 +71,7 @@ pub(super) fn preview(
             let name = namespace_name(field("ns"))?;
             caller.check(&name)?;
             let record = find(state, &name)?;
-            let services = Services { state, reports: &figures.node_reports, now: viewer.now };
+            let services = Services { state, caller, reports: &figures.node_reports, now: viewer.now };
             let details = NamespaceDetails {
                 nodes: services.nodes(record).filter(|node| !node.is_lost).collect(),
                 policy: state

@@ -116,7 +116,7 @@ fn viewer(api: &Api, caller: &Caller, headers: &HeaderMap) -> Viewer {
         may_edit: caller.is_admin(),
         may_read_config: caller.check_config().is_ok(),
         is_cluster_admin: caller.is_cluster_admin(),
-        has_token: caller.token_hash().is_some(),
+        token_name: caller.token_hash().map(|_| caller.name().to_owned()),
         is_passed_on: headers.contains_key(VIA),
         opened_at: OpenedAt::of(host, own.as_ref().map(|own| own.api.as_str())),
         now: api.member().wall_clock(),

@@ -9,6 +9,7 @@ use kenger_cluster::state::{NamespaceKey, NamespaceRecord, NodeRecord, Rejection
 use kenger_page::{Health, ListedNode, NodeReports, RolloutEvent, Service, VersionNodes};
 use kenger_types::{NamespaceName, NodeStatus, Timestamp};
 
+use crate::access::Caller;
 use crate::error::HttpError;
 use crate::problems::lost_nodes;
 
@@ -24,10 +25,11 @@ pub(super) fn find<'a>(
     state.namespace(name).ok_or_else(|| missing().into())
 }
 
-/// The registry's state together with the reports of the gateways.
+/// The registry's state together with the reports of the gateways, as one caller sees them.
 #[derive(Clone, Copy)]
 pub(super) struct Services<'a> {
     pub(super) state: &'a Registry,
+    pub(super) caller: &'a Caller,
     pub(super) reports: &'a NodeReports,
     pub(super) now: Timestamp,
 }
@@ -48,8 +50,10 @@ impl<'a> Services<'a> {
         largest.sort_by_key(|(version, nodes)| (Reverse((nodes.online, nodes.all)), *version));
         let versions =
             largest.into_iter().take(VERSIONS_MAX).map(|(version, nodes)| (version.to_owned(), nodes));
+        let released_with = record.active_rollout().into_iter().flat_map(|rollout| &rollout.with);
         Service {
             namespace: record.view(),
+            may_steer: released_with.chain([&record.name]).all(|name| self.caller.may_write(name)),
             rollout_reason: record.rollouts.last().and_then(|rollout| record.rollout_reason(rollout)),
             versions: versions.collect(),
             more_versions,

@@ -90,7 +90,7 @@ impl View {
         access(self.tab).check(caller)?;
         self.namespace.iter().try_for_each(|name| caller.check_read(name))?;
         let state = api.member().state();
-        let services = Services { state: &state, reports: &figures.node_reports, now: viewer.now };
+        let services = Services { state: &state, caller, reports: &figures.node_reports, now: viewer.now };
         let page = Page { view: self, state: &state, services, caller, viewer, figures };
 
         Ok(match (self.tab, &self.namespace) {
@@ -180,7 +180,7 @@ impl Page<'_> {
     fn namespace(&self, name: &NamespaceName) -> Result<Vec<Part>, HttpError> {
         let state = self.state;
         let viewer =
-            &Viewer { may_edit: self.viewer.may_edit && self.caller.may_write(name), ..*self.viewer };
+            &Viewer { may_edit: self.viewer.may_edit && self.caller.may_write(name), ..self.viewer.clone() };
         let record = find(state, name)?;
 
         let mut found: Vec<_> =
@@ -238,7 +238,7 @@ impl Page<'_> {
             updated_at: Timestamp::from_unix_ms(record.updated_at_ms),
             may_edit: self.caller.check_write_key(&record.key).is_ok(),
         });
-        let viewer = Viewer { may_edit: self.caller.may_write_config(), ..*self.viewer };
+        let viewer = Viewer { may_edit: self.caller.may_write_config(), ..self.viewer.clone() };
         view::config(&viewer, self.figures, &entries)
     }
 }
