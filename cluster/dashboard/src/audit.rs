@@ -30,7 +30,7 @@ pub(crate) fn log(viewer: &Viewer, page: &AuditPage, only: Option<&NamespaceName
     html! {
         div.heading {
             h2 { (language.of("Audit log", "审计日志")) }
-            (search_form(ns, hint, language.of("Filter", "筛选")))
+            (search_form(language, None, &crate::Search::new(ns, None), hint, None))
         }
         @if page.entries.is_empty() { p.empty { (language.of("No changes.", "没有变更。")) } }
         ol.audit { @for it in &page.entries { (entry(viewer, it)) } }

@@ -8,6 +8,7 @@ use crate::format::ago;
 use crate::link::dialog_link;
 use crate::list::{Column, Listing};
 use crate::model::{List, ListedConfig, Viewer};
+use crate::search::{Search, Searchable};
 
 /// JSON stays compact if indenting would add more, as it does with deep nesting.
 const INDENTATION_MAX_BYTES: usize = 128 << 10;
@@ -19,7 +20,8 @@ pub(crate) fn entries(viewer: &Viewer, entries: &List<ListedConfig>) -> Markup {
     let listing = Listing {
         language,
         title: language.of("Entries", "配置项"),
-        search_hint: language.of("Key", "键"),
+        search_hint: language.of("Key or description", "键或说明"),
+        filter: None,
         add,
         list: entries,
     };
@@ -33,6 +35,12 @@ pub(crate) fn entries(viewer: &Viewer, entries: &List<ListedConfig>) -> Markup {
         Column::actions(language),
     ];
     listing.render(columns, |entry| row(viewer, entry))
+}
+
+impl Searchable for ListedConfig {
+    fn is_found_by(&self, search: &Search) -> bool {
+        search.finds(&self.key) || search.finds(&self.description)
+    }
 }
 
 fn row(viewer: &Viewer, entry: &ListedConfig) -> Markup {

@@ -6,7 +6,7 @@ use kenger_types::resource::Resource;
 use kenger_types::{Share, Split};
 use maud::{Markup, html};
 
-use crate::format::{RateTexts, percent, version_text};
+use crate::format::{RateTexts, percent, stored_name, version_text};
 use crate::language::Language;
 use crate::link::action_link;
 use crate::model::{Figures, ListedNode, Service, Versions, Viewer};
@@ -61,7 +61,7 @@ impl Flow<'_> {
 
         html! { div.box.source {
             a href=(Tab::Routes.path()) { (language.of("Routes", "路由")) }
-            @for route in self.routes.iter().take(ROUTES_MAX) { code { (route.name.as_str()) } }
+            @for route in self.routes.iter().take(ROUTES_MAX) { span { (stored_name(route.name.as_str())) } }
             @if more > 0 { small { (say!(language, "and {more} more", "另有 {more} 个")) } }
             @if self.routes.is_empty() {
                 small { (language.of("None. Only a gateway's --listen port leads here.", "无。只能通过网关的 --listen 端口访问。")) }
@@ -96,12 +96,12 @@ impl Flow<'_> {
                     div { dt { (language.of("failed", "失败")) } dd.(texts.failed_class) { (texts.failed) } }
                     div { dt { "4xx" } dd { (texts.refused) } }
                     div { dt { "p99" } dd { (texts.p99) } }
-                    div { dt { (language.of("nodes", "节点")) } dd { (services::online(language, counts)) } }
+                    div { dt { (language.of("nodes", "节点")) } dd { (services::online(language, name, counts)) } }
                 }
             }
             ul.chips {
                 @for listed in shown {
-                    @let (class, status) = nodes::status(language, listed, per_second > 0.0);
+                    @let (class, status) = nodes::status(language, listed);
                     li.(class) title=(status) {
                         code { (listed.node.host.authority(listed.node.port)) }
                         span.unseen { (status) }

@@ -1,5 +1,6 @@
 //! Formats numbers and texts for cells.
 
+use kenger_manifest::idn;
 use kenger_types::Timestamp;
 use kenger_types::name::version_label;
 use kenger_types::text::age;
@@ -106,6 +107,12 @@ pub(crate) fn relative_time(viewer: &Viewer, time: Timestamp) -> Markup {
     let Some(left_ms) = time.unix_ms().checked_sub(viewer.now.unix_ms()) else { return ago(viewer, time) };
     let left = duration(viewer.language, left_ms / 1_000);
     html! { time datetime=(time.to_string()) { (say!(viewer.language, "in {left}", "{left}后")) } }
+}
+
+/// Shows an address or the name of a route, and its Unicode spelling if that differs.
+pub(crate) fn stored_name(name: &str) -> Markup {
+    let unicode = idn::to_unicode(name);
+    html! { code { (name) } @if unicode != name { " " small { bdi { (unicode) } } } }
 }
 
 /// Shows the text between backticks as code.

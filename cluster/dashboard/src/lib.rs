@@ -6,8 +6,8 @@
 //! Each text stands in the code in English and Chinese. The reasons of the leader and the gateways are declared in both
 //! languages in `kenger_types::reason`.
 //!
-//! Modules use each other in one direction: `language` ← `health`, `history` ← `model` ← `format`, `link`, `list`, `error`,
-//! `diff` ← `drawing`, `graph`, `resource` ← `rollout` ← the other parts ← `view` ← `action` ← `document`.
+//! Modules use each other in one direction: `language` ← `health`, `history`, `search` ← `model` ← `format`, `link`, `list`, `error`,
+//! `diff` ← `drawing`, `graph`, `resource` ← `rollout` ← the other parts ← `results` ← `view` ← `action` ← `document`.
 
 #[macro_use]
 mod language;
@@ -33,7 +33,9 @@ mod model;
 mod navigation;
 mod nodes;
 mod resource;
+mod results;
 mod rollout;
+mod search;
 mod services;
 #[cfg(test)]
 mod source;
@@ -54,5 +56,7 @@ pub use model::{
     Totals, VersionNodes, Viewer,
 };
 pub use navigation::Tab;
+pub use results::Results;
 pub use rollout::is_current;
+pub use search::{HealthFilter, Search, Searchable};
 pub use view::Part;

@@ -5,6 +5,7 @@ use kenger_types::address::is_local_host;
 use maud::{Markup, html};
 
 use crate::model::{OpenedAt, Viewer};
+use crate::search::HealthFilter;
 
 /// Returns a link to an action. `dialog.js` opens it as a dialog.
 pub(crate) fn dialog_link(text: &str, action: &str, fields: &[(&str, &str)]) -> Markup {
@@ -23,8 +24,17 @@ pub(crate) fn action_link(
     dialog_link(text, action, &[&[("ns", namespace.as_str())], fields].concat())
 }
 
+pub(crate) fn namespace_path(name: &NamespaceName) -> String {
+    format!("/ui/ns/{name}")
+}
+
 pub(crate) fn namespace_link(name: &NamespaceName) -> Markup {
-    html! { a href=(format!("/ui/ns/{name}")) { (name.as_str()) } }
+    html! { a href=(namespace_path(name)) { (name.as_str()) } }
+}
+
+/// Returns the address of a page with only the nodes of this health.
+pub(crate) fn health_path(page: &str, filter: HealthFilter) -> String {
+    format!("{page}?health={}", filter.value())
 }
 
 /// Returns a link to the dashboard of the member at `api`, unless its name is probably known only in the members' network,

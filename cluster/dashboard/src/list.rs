@@ -4,6 +4,7 @@ use maud::{Markup, html};
 
 use crate::language::Language;
 use crate::model::List;
+use crate::search::{HealthFilter, Search};
 
 /// The header of a table's column.
 #[derive(Clone, Copy)]
@@ -39,12 +40,14 @@ pub(crate) fn table(columns: impl IntoIterator<Item = Column>, rows: impl Iterat
     } } } }
 }
 
-/// A list with a search and pages.
+/// The heading of a list that has its own search.
 pub(crate) struct Listing<'a, T> {
     pub(crate) language: Language,
     pub(crate) title: &'static str,
     /// Names what the search looks at.
     pub(crate) search_hint: &'static str,
+    /// A further field of the search.
+    pub(crate) filter: Option<Markup>,
     /// The link that adds an item.
     pub(crate) add: Option<Markup>,
     pub(crate) list: &'a List<T>,
@@ -57,42 +60,65 @@ impl<T> Listing<'_, T> {
         row: impl Fn(&T) -> Markup,
     ) -> Markup {
         let language = self.language;
-        html! {
-            div.heading {
-                h2 { (self.title) }
-                (search_form(&self.list.search, self.search_hint, language.of("Search", "搜索")))
-                @if let Some(add) = &self.add { p.actions { (add) } }
-            }
-            (table(columns, self.list.items.iter().map(row)))
-            (pages(language, self.list))
+        let heading = html! {
+            h2 { (self.title) }
+            (search_form(language, None, &self.list.search, self.search_hint, self.filter.as_ref()))
+            @if let Some(add) = &self.add { p.actions { (add) } }
+        };
+        paged(language, &heading, self.list, columns, row)
+    }
+}
+
+/// Shows one page of a list. `page.js` scrolls to a requested list.
+pub(crate) fn paged<T>(
+    language: Language,
+    heading: &Markup,
+    list: &List<T>,
+    columns: impl IntoIterator<Item = Column>,
+    row: impl Fn(&T) -> Markup,
+) -> Markup {
+    html! {
+        div.heading data-requested[list.is_requested] { (heading) }
+        (table(columns, list.items.iter().map(row)))
+        (pages(language, list))
+    }
+}
+
+/// `path`: the page with the results, if it is not the current one.
+pub(crate) fn search_form(
+    language: Language,
+    path: Option<&str>,
+    search: &Search,
+    hint: &str,
+    filter: Option<&Markup>,
+) -> Markup {
+    html! {
+        form.search role="search" method="get" action=[path] {
+            input type="search" name="q" value=(search.text()) aria-label=(hint) placeholder=(hint);
+            @if let Some(filter) = filter { (filter) }
+            " " button type="submit" { (language.of("Search", "搜索")) }
         }
     }
 }
 
-pub(crate) fn search_form(text: &str, hint: &str, button: &str) -> Markup {
-    html! {
-        form.search role="search" method="get" {
-            input type="search" name="q" value=(text) aria-label=(hint) placeholder=(hint);
-            " " button type="submit" { (button) }
+pub(crate) fn health_filter(language: Language, search: &Search) -> Markup {
+    html! { select name="health" aria-label=(language.of("Health", "健康状况")) {
+        option value="" { (language.of("any health", "全部状况")) }
+        @for filter in HealthFilter::ALL {
+            option value=(filter.value()) selected[search.health == Some(filter)] { (filter.title(language)) }
         }
-    }
+    } }
 }
 
 /// Links to the neighboring pages of a list, if it has several.
 fn pages<T>(language: Language, list: &List<T>) -> Markup {
-    let (page, pages, total) = (list.page, list.pages, list.total);
-    let link = |page: usize| {
-        let mut query = form_urlencoded::Serializer::new(String::new());
-        if !list.search.is_empty() {
-            query.append_pair("q", &list.search);
-        }
-        format!("?{}", query.append_pair("page", &page.to_string()).finish())
-    };
+    let List { page, pages, total, .. } = *list;
+    let link = |page: usize| list.search.link_with(list.page_parameter, &page.to_string());
     html! {
         @if total == 0 {
             p.empty {
-                @if list.search.is_empty() { (language.of("There are none yet.", "暂无。")) }
-                @else { (language.of("Nothing matches the search.", "没有匹配的结果。")) }
+                @if list.search.is_active() { (language.of("Nothing matches the search.", "没有匹配的结果。")) }
+                @else { (language.of("There are none yet.", "暂无。")) }
             }
         }
         @if pages > 1 {
@@ -110,12 +136,12 @@ mod tests {
     use super::*;
 
     fn render(items: &[&'static str], search: &str) -> String {
-        let list =
-            List { items: items.to_vec(), search: search.to_owned(), page: 1, pages: 1, total: items.len() };
+        let list = List::example(items.to_vec(), search);
         let listing = Listing {
             language: Language::English,
             title: "Names",
             search_hint: "Name",
+            filter: None,
             add: None,
             list: &list,
         };

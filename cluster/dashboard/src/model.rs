@@ -22,6 +22,7 @@ use kenger_types::{
 use crate::health::{Health, NodeReports};
 use crate::history::History;
 use crate::language::Language;
+use crate::search::{HealthFilter, Search};
 
 /// The person who looks at a page.
 #[derive(Debug, Clone)]
@@ -208,6 +209,15 @@ impl VersionNodes {
         self.lost += lost;
     }
 
+    /// A service is healthy if it has nodes, and all of them are.
+    pub fn has_health(self, filter: HealthFilter) -> bool {
+        match filter {
+            HealthFilter::Down => self.down() > 0,
+            HealthFilter::Unknown => self.unknown > 0,
+            HealthFilter::Healthy => self.all > 0 && self.down() == 0 && self.unknown == 0,
+        }
+    }
+
     /// Returns the number of nodes that should be online.
     pub(crate) fn expected(self) -> u64 {
         self.all + self.lost
@@ -223,13 +233,32 @@ impl VersionNodes {
 #[derive(Debug, Clone)]
 pub struct List<T> {
     pub items: Vec<T>,
-    /// The text that all items contain; may be empty.
-    pub search: String,
+    pub search: Search,
+    /// The viewer has searched for it or turned its page, so it must be on the screen.
+    pub is_requested: bool,
+    /// The query parameter with the number of the page.
+    pub page_parameter: &'static str,
     /// The number of this page, from 1 on.
     pub page: usize,
     pub pages: usize,
     /// The number of items on all pages.
     pub total: usize,
+}
+
+#[cfg(test)]
+impl<T> List<T> {
+    pub(crate) fn example(items: Vec<T>, search: &str) -> Self {
+        let total = items.len();
+        Self {
+            items,
+            search: Search::new(search, None),
+            is_requested: false,
+            page_parameter: "page",
+            page: 1,
+            pages: 1,
+            total,
+        }
+    }
 }
 
 /// A node as the registry and the gateways see it.
@@ -244,9 +273,21 @@ pub struct ListedNode {
     pub health: Health,
     /// The registry has removed it in the last minutes, because its heartbeats had stopped.
     pub is_lost: bool,
+    /// It is on standby, but its version gets requests.
+    pub serves_without_share: bool,
+    /// The token's role applies to its namespace.
+    pub is_writable: bool,
 }
 
 impl ListedNode {
+    pub fn has_health(&self, filter: HealthFilter) -> bool {
+        match filter {
+            HealthFilter::Down => self.is_down(),
+            HealthFilter::Unknown => !self.is_down() && self.health == Health::Unknown,
+            HealthFilter::Healthy => !self.is_down() && self.health == Health::Passing,
+        }
+    }
+
     /// Returns true if the node is offline, failing or lost.
     pub fn is_down(&self) -> bool {
         self.is_lost
@@ -322,6 +363,10 @@ impl Figures {
         Some(versions.and_then(|versions| versions.get(version)).cloned().unwrap_or_default())
     }
 
+    pub fn has_requests(&self, name: &NamespaceName, version: &str) -> bool {
+        self.rate(name, version).is_some_and(|rate| rate.per_second > 0.0)
+    }
+
     /// Adds an interval to the graphs. `rates` is `None` if no gateway has reported; `namespaces` are all that exist.
     pub fn add_interval<'a>(
         &mut self,
@@ -391,6 +436,8 @@ pub(crate) fn example_node(id: u64, version: &str) -> ListedNode {
         in_flight: None,
         health: Health::Passing,
         is_lost: false,
+        serves_without_share: false,
+        is_writable: true,
     }
 }
 

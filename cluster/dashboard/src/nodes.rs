@@ -1,31 +1,43 @@
-//! The nodes of a namespace: status, weight, requests in flight, and the reason why a node gets no requests.
+//! The table of nodes: status, weight, requests in flight, and the reason why a node gets no requests.
 
 use kenger_types::NodeStatus;
+use kenger_types::name::version_label;
 use maud::{Markup, html};
 
-use crate::format::{ago, version_text};
+use crate::format::{ago, join, stored_name, version_text};
 use crate::health::Health;
 use crate::language::Language;
-use crate::link::action_link;
-use crate::list::{Column, Listing};
-use crate::model::{Figures, List, ListedNode, Service, Versions, Viewer};
+use crate::link::{action_link, namespace_link};
+use crate::list::{Column, Listing, health_filter};
+use crate::model::{List, ListedNode, Versions, Viewer};
+use crate::search::{HealthFilter, Search, Searchable};
 
-pub(crate) fn nodes(
-    viewer: &Viewer,
-    figures: &Figures,
-    service: &Service,
-    versions: &Versions<'_>,
-    nodes: &List<ListedNode>,
-) -> Markup {
+pub(crate) fn nodes(viewer: &Viewer, versions: &Versions<'_>, nodes: &List<ListedNode>) -> Markup {
     let language = viewer.language;
     let listing = Listing {
         language,
         title: language.of("Nodes", "节点"),
         search_hint: language.of("Address, version, zone or status", "地址、版本、可用区或状态"),
+        filter: Some(health_filter(language, &nodes.search)),
         add: None,
         list: nodes,
     };
+    listing.render(columns(viewer), |node| row(viewer, Some(versions), node))
+}
 
+impl Searchable for ListedNode {
+    fn is_found_by(&self, search: &Search) -> bool {
+        let node = &self.node;
+        search.finds_name(&node.host.authority(node.port))
+            || search.finds(version_label(node.metadata.version().unwrap_or_default()))
+            || node.zone.as_ref().is_some_and(|zone| search.finds(zone.as_str()))
+            || search.finds_words(|language| status(language, self).1)
+            || search.finds_words(|language| join(language, notes(language, self)))
+    }
+}
+
+pub(crate) fn columns(viewer: &Viewer) -> Vec<Column> {
+    let language = viewer.language;
     let mut columns = vec![
         Column::new(language.of("Node", "节点")),
         Column::new(language.of("Status", "状态")),
@@ -35,50 +47,48 @@ pub(crate) fn nodes(
         Column::new(language.of("Changed", "变更时间")).class("minor"),
     ];
     columns.extend(viewer.may_edit.then(|| Column::actions(language)));
-    listing.render(columns, |node| row(viewer, figures, service, versions, node))
+    columns
 }
 
-fn row(
-    viewer: &Viewer,
-    figures: &Figures,
-    service: &Service,
-    versions: &Versions<'_>,
-    listed: &ListedNode,
-) -> Markup {
-    let (language, node) = (viewer.language, &listed.node);
-    let (address, version) = (node.host.authority(node.port), node.metadata.version().unwrap_or_default());
-    let is_used = figures.rate(service.name(), version).is_some_and(|rate| rate.per_second > 0.0);
-    let (class, status) = status(language, listed, is_used);
-    let is_draining = node.draining_weight.is_some();
-    let (drain_text, drain) = if is_draining {
-        (language.of("End draining", "取消排空"), "end-drain")
-    } else {
-        (language.of("Drain", "排空"), "drain")
+/// `versions`: those of the page's service. Without one, the row names its service.
+pub(crate) fn row(viewer: &Viewer, versions: Option<&Versions<'_>>, listed: &ListedNode) -> Markup {
+    let language = viewer.language;
+    let node = &listed.node;
+    let address = node.host.authority(node.port);
+    let version = node.metadata.version().unwrap_or_default();
+    let (class, status) = status(language, listed);
+    let (drain_text, drain) = match node.draining_weight {
+        Some(_) => (language.of("End draining", "取消排空"), "end-drain"),
+        None => (language.of("Drain", "排空"), "drain"),
     };
+
     html! {
         tr id=(format!("node-{}", node.id)) {
-            td { code { (address) } @if let Some(zone) = &node.zone { " " small { (zone.as_str()) } } }
-            td.(class) { (status) @for note in notes(language, listed) { " " small { (note) } } }
-            td { i.(versions.color(version)) {} (version_text(version)) }
+            td.name {
+                @if versions.is_none() { div { (namespace_link(&node.ns)) } }
+                (stored_name(&address)) @if let Some(zone) = &node.zone { " " small { (zone.as_str()) } }
+            }
+            td.name.(class) { (status) @for note in notes(language, listed) { " " small { (note) } } }
+            td.name { @if let Some(versions) = versions { i.(versions.color(version)) {} } (version_text(version)) }
             td.n {
                 (node.weight.get())
                 @if let Some(weight) = node.draining_weight { " " small { "(" (weight.get()) ")" } }
             }
             td.n.minor { @match listed.in_flight { Some(number) => (number), None => "–" } }
             td.minor { (ago(viewer, node.updated_at)) }
-            @if viewer.may_edit { td.actions { @if !listed.is_lost {
-                (action_link(language.of("Weight", "权重"), "weight", service.name(), &[("node", &address)]))
-                (action_link(drain_text, drain, service.name(), &[("node", &address)]))
+            @if viewer.may_edit { td.actions { @if listed.is_writable && !listed.is_lost {
+                (action_link(language.of("Weight", "权重"), "weight", &node.ns, &[("node", &address)]))
+                (action_link(drain_text, drain, &node.ns, &[("node", &address)]))
             } } }
         }
     }
 }
 
-/// Returns the CSS class and the text of a node's status. `is_used`: its version has requests.
-pub(crate) fn status(language: Language, listed: &ListedNode, is_used: bool) -> (&'static str, String) {
+/// Returns the CSS class and the text of a node's status.
+pub(crate) fn status(language: Language, listed: &ListedNode) -> (&'static str, String) {
     let node = &listed.node;
     if listed.is_lost {
-        return ("bad", language.of("lost: removed while offline", "失联：离线后已被移除").to_owned());
+        return ("bad", language.of("offline and lost: it was removed", "离线并失联：已被移除").to_owned());
     }
     if node.status == NodeStatus::Offline {
         return ("bad", language.of("offline: no heartbeats", "离线：没有心跳").to_owned());
@@ -101,7 +111,7 @@ pub(crate) fn status(language: Language, listed: &ListedNode, is_used: bool) -> 
     if node.draining_weight.is_some() {
         return ("quiet", language.of("draining", "排空中").to_owned());
     }
-    if node.held && is_used {
+    if listed.serves_without_share {
         let text = "gets requests without a share: by a rule, or because no other version can serve";
         return (
             "held",
@@ -123,14 +133,7 @@ pub(crate) fn status(language: Language, listed: &ListedNode, is_used: bool) -> 
 
 /// Returns the remarks that follow a node's status.
 fn notes(language: Language, listed: &ListedNode) -> impl Iterator<Item = &'static str> {
-    let is_unknown = !listed.is_down() && listed.health == Health::Unknown;
-    let notes = [
-        listed.is_static.then(|| language.of("static", "静态")),
-        is_unknown.then(|| health_unknown(language)),
-    ];
-    notes.into_iter().flatten()
-}
-
-pub(crate) fn health_unknown(language: Language) -> &'static str {
-    language.of("health unknown", "健康状况未知")
+    let is_static = listed.is_static.then(|| language.of("static", "静态"));
+    let is_unknown = listed.has_health(HealthFilter::Unknown).then(|| HealthFilter::Unknown.title(language));
+    is_static.into_iter().chain(is_unknown)
 }

@@ -4,6 +4,7 @@
 const RETRY_MS = 2000;
 // The member sends an event at least every five seconds.
 const SILENCE_MS = 12000;
+const RESULTS_MIN_PX = 300;
 
 const connection = document.getElementById('connection');
 const tooltip = document.getElementById('tooltip');
@@ -133,6 +134,10 @@ document.addEventListener('keydown', event => {
 document.addEventListener('visibilitychange', connect);
 // On a phone, the navigation scrolls.
 document.querySelector('.tabs [aria-current]')?.scrollIntoView({ block: 'nearest', inline: 'center' });
+
+// Results can begin below alerts, graphs or other lists. They need room for their heading and first rows.
+const requested = document.querySelector('[data-requested]');
+if (!location.hash && requested?.getBoundingClientRect().top > innerHeight - RESULTS_MIN_PX) requested.scrollIntoView();
 
 // `kenger dev` prints a link with a token. Browsers send this part of an address to no server.
 function logInByLink() {

@@ -6,10 +6,11 @@ use kenger_types::route::{Action, Route};
 use maud::{Markup, html};
 use serde::Serialize;
 
-use crate::format::{RateTexts, ago};
+use crate::format::{RateTexts, ago, stored_name};
 use crate::link::{dialog_link, namespace_link};
 use crate::list::{Column, Listing};
 use crate::model::{Figures, List, Viewer};
+use crate::search::{Search, Searchable};
 
 /// Returns fields in the syntax of `kengerctl apply`.
 pub(crate) fn toml_text(fields: &impl Serialize) -> String {
@@ -25,10 +26,27 @@ pub(crate) fn routes(viewer: &Viewer, figures: &Figures, routes: &List<Resource>
         language,
         title: language.of("Routes", "路由"),
         search_hint: language.of("Host, path or namespace", "主机、路径或命名空间"),
+        filter: None,
         add,
         list: routes,
     };
+    listing.render(route_columns(viewer), |route| route_row(viewer, figures, route))
+}
 
+impl Searchable for Resource {
+    fn is_found_by(&self, search: &Search) -> bool {
+        let route: Route = self.spec.decode_known().unwrap_or_default();
+        search.finds_name(self.name.as_str())
+            || match route.action() {
+                Action::Forward(namespace) => search.finds(namespace.as_str()),
+                Action::Redirect { url, .. } => search.finds_name(&url.to_string()),
+                Action::Hidden => false,
+            }
+    }
+}
+
+pub(crate) fn route_columns(viewer: &Viewer) -> Vec<Column> {
+    let language = viewer.language;
     let mut columns = vec![
         Column::new(language.of("Host and path", "主机与路径")),
         Column::new(language.of("Target", "目标")),
@@ -37,17 +55,17 @@ pub(crate) fn routes(viewer: &Viewer, figures: &Figures, routes: &List<Resource>
         Column::new(language.of("Changed", "变更时间")).class("minor"),
     ];
     columns.extend(viewer.is_cluster_admin.then(|| Column::actions(language)));
-    listing.render(columns, |route| route_row(viewer, figures, route))
+    columns
 }
 
-fn route_row(viewer: &Viewer, figures: &Figures, resource: &Resource) -> Markup {
+pub(crate) fn route_row(viewer: &Viewer, figures: &Figures, resource: &Resource) -> Markup {
     let language = viewer.language;
     let route: Route = resource.spec.decode_known().unwrap_or_default();
     let total = route.namespace.as_ref().and_then(|name| figures.total(name));
     let name = [("name", resource.name.as_str())];
 
     html! { tr {
-        td.name { code { (resource.name.as_str()) } }
+        td.name { (stored_name(resource.name.as_str())) }
         td.name { @match route.action() {
             Action::Forward(namespace) => (namespace_link(namespace)),
             Action::Redirect { url, status } => { span.badge { (status) } " " code { (url.to_string()) } },

@@ -11,6 +11,7 @@ use crate::language::Language;
 use crate::link::{action_link, namespace_link};
 use crate::list::{self, Column, Listing};
 use crate::model::{Figures, List, ListedRollout, RolloutEvent, Service, Versions, Viewer};
+use crate::search::{Search, Searchable};
 
 /// An ended rollout is shown for this time.
 const SHOWN_MS: u64 = 3_600_000;
@@ -97,7 +98,8 @@ pub(crate) fn table(viewer: &Viewer, rollouts: &List<ListedRollout>) -> Markup {
     let listing = Listing {
         language,
         title: language.of("All rollouts", "全部发布"),
-        search_hint: language.of("Namespace or version", "命名空间或版本"),
+        search_hint: language.of("Namespace, version or state", "命名空间、版本或状态"),
+        filter: None,
         add: None,
         list: rollouts,
     };
@@ -110,6 +112,14 @@ pub(crate) fn table(viewer: &Viewer, rollouts: &List<ListedRollout>) -> Markup {
         Column::new(language.of("Started", "开始时间")),
     ];
     listing.render(columns, |listed| row(viewer, listed))
+}
+
+impl Searchable for ListedRollout {
+    fn is_found_by(&self, search: &Search) -> bool {
+        let Self { ns, rollout, .. } = self;
+        [ns.as_str(), rollout.from.label(), rollout.to.label()].iter().any(|text| search.finds(text))
+            || search.finds_words(|language| state_text(language, rollout.state))
+    }
 }
 
 fn row(viewer: &Viewer, ListedRollout { ns, rollout, reason }: &ListedRollout) -> Markup {

@@ -1,12 +1,16 @@
 //! The summary at the top of a view.
 
+use kenger_types::cluster::ClusterStatus;
 use kenger_types::gateway::GatewayStatus;
 use kenger_types::traffic::VersionRate;
 use maud::{Markup, html};
 
 use crate::format::RateTexts;
 use crate::language::Language;
+use crate::link::{health_path, namespace_path};
 use crate::model::{Figures, Service, Totals, VersionNodes};
+use crate::navigation::Tab;
+use crate::search::HealthFilter;
 
 pub(crate) fn of_all(language: Language, figures: &Figures, totals: Totals) -> Markup {
     let reporting = figures.gateways.iter().filter(|it| it.status == GatewayStatus::Reporting).count();
@@ -18,8 +22,9 @@ pub(crate) fn of_all(language: Language, figures: &Figures, totals: Totals) -> M
 
     html! { dl.tiles {
         (traffic(language, figures.total_of_all().as_ref()))
-        (nodes(language, totals.nodes))
+        (nodes(language, totals.nodes, Tab::Services.path()))
         (fraction(language, language.of("Members up", "在线成员"), members))
+        (leader(language, figures.cluster.as_deref()))
         (fraction(
             language,
             language.of("Gateways up", "在线网关"),
@@ -31,7 +36,7 @@ pub(crate) fn of_all(language: Language, figures: &Figures, totals: Totals) -> M
 pub(crate) fn of_service(language: Language, figures: &Figures, service: &Service) -> Markup {
     html! { dl.tiles {
         (traffic(language, figures.total(service.name()).as_ref()))
-        (nodes(language, service.nodes))
+        (nodes(language, service.nodes, &namespace_path(service.name())))
     } }
 }
 
@@ -45,21 +50,48 @@ fn traffic(language: Language, rate: Option<&VersionRate>) -> Markup {
     }
 }
 
-fn nodes(language: Language, nodes: VersionNodes) -> Markup {
-    let unknown = nodes.unknown;
+/// `page` lists the nodes. The whole tile leads to those that are down.
+fn nodes(language: Language, nodes: VersionNodes, page: &str) -> Markup {
+    let link = |filter: HealthFilter, count: u64| {
+        let title = filter.title(language);
+        html! { @if count > 0 {
+            a.cover[filter == HealthFilter::Down] href=(health_path(page, filter)) {
+                (say!(language, "{title}: {count}", "{title}：{count}"))
+            }
+        } }
+    };
+
     html! { div {
         dt { (language.of("Nodes online", "在线节点")) }
-        dd.bad[nodes.down() > 0] {
+        dd class=[(nodes.down() > 0).then_some("bad")] {
             (nodes.online) "/" (nodes.expected())
-            @if unknown > 0 { small { (say!(language, "health unknown: {unknown}", "健康状况未知：{unknown}")) } }
+            (link(HealthFilter::Down, nodes.down()))
+            (link(HealthFilter::Unknown, nodes.unknown))
         }
     } }
 }
 
-/// Shows how many of something work.
+/// Shows how many members or gateways work. If not all do, the tile leads to their list.
 fn fraction(language: Language, title: &str, counts: Option<(u64, u64)>) -> Markup {
-    let class = if counts.is_some_and(|(working, all)| working < all) { "bad" } else { "" };
-    tile(language, title, counts.map(|(working, all)| format!("{working}/{all}")).as_ref(), class)
+    let Some((working, all)) = counts else { return tile(language, title, None, "") };
+    let down = all - working;
+
+    html! { div {
+        dt { (title) }
+        dd class=[(down > 0).then_some("bad")] {
+            (working) "/" (all)
+            @if down > 0 { a.cover href=(Tab::Cluster.path()) { (say!(language, "down: {down}", "故障：{down}")) } }
+        }
+    } }
+}
+
+fn leader(language: Language, status: Option<&ClusterStatus>) -> Markup {
+    let name = status.map(|status| match status.leader_id {
+        Some(id) => say!(language, "member {id}", "成员 {id}"),
+        None => language.of("none", "无").to_owned(),
+    });
+    let class = if status.is_some_and(|status| status.leader_id.is_none()) { "bad" } else { "" };
+    tile(language, "Leader", name.as_ref(), class)
 }
 
 fn tile(language: Language, title: &str, value: Option<&String>, class: &str) -> Markup {

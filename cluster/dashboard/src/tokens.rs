@@ -9,13 +9,15 @@ use crate::format::{UNKNOWN, ago, join, relative_time};
 use crate::language::Language;
 use crate::list::{Column, Listing};
 use crate::model::{List, Viewer};
+use crate::search::{Search, Searchable};
 
 pub(crate) fn tokens(viewer: &Viewer, tokens: &List<TokenInfo>) -> Markup {
     let language = viewer.language;
     let listing = Listing {
         language,
         title: language.of("API tokens", "API 令牌"),
-        search_hint: language.of("Name", "名称"),
+        search_hint: language.of("Name, status, role or scope", "名称、状态、角色或范围"),
+        filter: None,
         add: None,
         list: tokens,
     };
@@ -37,13 +39,27 @@ pub(crate) fn tokens(viewer: &Viewer, tokens: &List<TokenInfo>) -> Markup {
     }
 }
 
-fn row(viewer: &Viewer, token: &TokenInfo) -> Markup {
-    let language = viewer.language;
-    let (class, status) = match token.status {
+impl Searchable for TokenInfo {
+    fn is_found_by(&self, search: &Search) -> bool {
+        search.finds(&self.name)
+            || search.finds(&self.rights.role.to_string())
+            || search.finds_words(|language| status(language, self).1)
+            || search.finds_words(|language| scope(language, &self.rights).join("\n"))
+    }
+}
+
+/// Returns the CSS class and the text of a token's status.
+fn status(language: Language, token: &TokenInfo) -> (&'static str, &'static str) {
+    match token.status {
         TokenStatus::Active => ("good", language.of("active", "有效")),
         TokenStatus::Expired => ("held", language.of("expired", "已过期")),
         _ => ("bad", language.of("revoked", "已吊销")),
-    };
+    }
+}
+
+fn row(viewer: &Viewer, token: &TokenInfo) -> Markup {
+    let language = viewer.language;
+    let (class, status) = status(language, token);
 
     html! { tr {
         td.name { (token.name) " " small { (token.source.to_string()) } }

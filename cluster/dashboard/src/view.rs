@@ -15,6 +15,8 @@ use crate::model::{
     Figures, List, ListedConfig, ListedNode, ListedRollout, Service, Totals, Versions, Viewer,
 };
 use crate::navigation::Tab;
+use crate::results::{self, Results};
+use crate::search::Search;
 use crate::{audit, nodes, resource, rollout, tiles, traffic};
 
 /// A part of a view.
@@ -58,6 +60,7 @@ pub fn overview(
     vec![
         cluster_alerts(viewer, figures),
         Part::new("tiles", tiles::of_all(language, figures, totals)),
+        Part::new("search", results::form(language, &Search::default())),
         Part::new("rollouts", rollout::current(viewer, figures, flagged)),
         Part::new("graphs", traffic::of_all(language, figures, flagged)),
         Part::new("namespaces", namespaces),
@@ -65,9 +68,14 @@ pub fn overview(
     ]
 }
 
-pub fn services(viewer: &Viewer, figures: &Figures, services: &List<Service>) -> Vec<Part> {
-    let namespaces = crate::services::all(viewer.language, figures, services);
-    vec![cluster_alerts(viewer, figures), Part::new("namespaces", namespaces)]
+pub fn services(viewer: &Viewer, figures: &Figures, results: &Results) -> Vec<Part> {
+    let language = viewer.language;
+    let mut lists =
+        vec![Part::new("nodes", results.nodes(viewer)), Part::new("routes", results.routes(viewer, figures))];
+    let position = if results.is_for_services { 0 } else { lists.len() };
+    lists.insert(position, Part::new("namespaces", results.services(language, figures)));
+
+    [vec![cluster_alerts(viewer, figures), Part::new("search", results.summary(language))], lists].concat()
 }
 
 /// Shows one namespace with its nodes.
@@ -91,7 +99,7 @@ pub fn namespace(
         Part::new("rollouts", rollout::current(viewer, figures, flagged)),
         Part::new("traffic", flow.render()),
         Part::new("graphs", traffic::of_service(language, figures, service, versions)),
-        Part::new("nodes", nodes::nodes(viewer, figures, service, versions, listed)),
+        Part::new("nodes", nodes::nodes(viewer, versions, listed)),
         Part::new("policy", resource::policy(viewer, service.name(), policy)),
         Part::new("changes", changes(viewer, own)),
     ]
@@ -196,12 +204,16 @@ mod tests {
         let all: Vec<_> = (0..500).map(service).collect();
         let figures = figures(&all);
         let totals = Totals { namespaces: all.len(), ..Totals::default() };
-        let list =
-            List { items: all[..50].to_vec(), search: String::new(), page: 1, pages: 10, total: all.len() };
+        let results = Results {
+            services: List::example(all[..50].to_vec(), ""),
+            nodes: List::example(Vec::new(), ""),
+            routes: List::example(Vec::new(), ""),
+            is_for_services: true,
+        };
 
         for (tab, parts) in [
             (Tab::Overview, overview(&viewer, &figures, totals, &all[..10], &all[..20])),
-            (Tab::Services, services(&viewer, &figures, &list)),
+            (Tab::Services, services(&viewer, &figures, &results)),
         ] {
             let bytes = document(&viewer, &figures, tab, None, &parts, true).len();
             assert!(bytes < 64 << 10, "{tab:?} has {bytes} bytes");

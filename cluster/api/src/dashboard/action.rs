@@ -71,7 +71,7 @@ pub(super) fn preview(
             let name = namespace_name(field("ns"))?;
             caller.check(&name)?;
             let record = find(state, &name)?;
-            let services = Services { state, caller, reports: &figures.node_reports, now: viewer.now };
+            let services = Services { state, caller, figures, now: viewer.now };
             let details = NamespaceDetails {
                 nodes: services.nodes(record).filter(|node| !node.is_lost).collect(),
                 policy: state

@@ -9,6 +9,7 @@ mod collector;
 mod cookie;
 mod handlers;
 mod login;
+mod selection;
 mod service;
 mod stream;
 mod view;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use kenger_cluster::state::audit::{AuditRecord, Delta, Value};
 use kenger_cluster::state::{NamespaceKey, NamespaceRecord, NodeRecord, Rejection, State as Registry};
-use kenger_page::{Health, ListedNode, NodeReports, RolloutEvent, Service, VersionNodes};
+use kenger_page::{Figures, Health, ListedNode, RolloutEvent, Service, VersionNodes};
 use kenger_types::{NamespaceName, NodeStatus, Timestamp};
 
 use crate::access::Caller;
@@ -30,7 +30,7 @@ pub(super) fn find<'a>(
 pub(super) struct Services<'a> {
     pub(super) state: &'a Registry,
     pub(super) caller: &'a Caller,
-    pub(super) reports: &'a NodeReports,
+    pub(super) figures: &'a Figures,
     pub(super) now: Timestamp,
 }
 
@@ -98,13 +98,20 @@ impl<'a> Services<'a> {
 
     /// Returns the nodes that [`Self::counts`] counts.
     pub(super) fn nodes(self, record: &'a NamespaceRecord) -> impl Iterator<Item = ListedNode> {
-        self.records(record).map(move |(node, is_lost)| ListedNode {
-            node: self.state.node_view(node),
-            is_static: node.is_static,
-            is_not_serving: node.declared.is_not_serving,
-            in_flight: self.reports.in_flight(node.id),
-            health: self.health(node).clone(),
-            is_lost,
+        let is_writable = self.caller.may_write(&record.name);
+        self.records(record).map(move |(stored, is_lost)| {
+            let node = self.state.node_view(stored);
+            let version = node.metadata.version().unwrap_or_default();
+            ListedNode {
+                is_static: stored.is_static,
+                is_not_serving: stored.declared.is_not_serving,
+                in_flight: self.figures.node_reports.in_flight(node.id),
+                health: self.health(stored).clone(),
+                is_lost,
+                serves_without_share: node.held && self.figures.has_requests(&node.ns, version),
+                is_writable,
+                node,
+            }
         })
     }
 
@@ -127,22 +134,11 @@ impl<'a> Services<'a> {
 
     fn health(self, node: &NodeRecord) -> &'a Health {
         let is_unchanged = node.created_at_ms == node.updated_at_ms;
-        self.reports.health(&node.ns, node.id, is_unchanged.then_some(node.mod_revision))
+        self.figures.node_reports.health(&node.ns, node.id, is_unchanged.then_some(node.mod_revision))
     }
 }
 
 /// Returns true if the namespace has a rollout that is active or has just ended.
 pub(super) fn is_flagged(record: &NamespaceRecord, now: Timestamp) -> bool {
     record.rollouts.last().is_some_and(|rollout| kenger_page::is_current(rollout, now))
-}
-
-pub(super) fn matches(listed: &ListedNode, search: &str) -> bool {
-    let node = &listed.node;
-    let contains = |text: &str| text.to_lowercase().contains(search);
-    search.is_empty()
-        || contains(&node.host.authority(node.port))
-        || contains(node.metadata.version().unwrap_or_default())
-        || node.zone.as_ref().is_some_and(|zone| contains(zone.as_str()))
-        || contains(&node.status.to_string())
-        || (listed.is_static && contains("static"))
 }

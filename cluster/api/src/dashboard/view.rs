@@ -1,25 +1,28 @@
 //! Selects what a viewer sees.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::http::Uri;
-use kenger_cluster::state::{NamespaceRecord, State as Registry};
-use kenger_page::{Figures, List, ListedConfig, ListedRollout, Part, Service, Tab, Totals, Viewer, view};
+use kenger_cluster::state::{NamespaceRecord, ResourceRecord, State as Registry};
+use kenger_page::{
+    Figures, HealthFilter, ListedConfig, ListedNode, ListedRollout, Part, Results, Searchable, Service, Tab,
+    Totals, Viewer, view,
+};
 use kenger_types::policy::Policy;
-use kenger_types::resource::Kind;
+use kenger_types::resource::{Kind, Resource};
 use kenger_types::route::Route;
 use kenger_types::{NamespaceName, Timestamp};
 
-use super::service::{Services, find, is_flagged, matches};
+use super::selection::{Pager, Selection};
+use super::service::{Services, find, is_flagged};
 use crate::access::{Access, Caller};
 use crate::api::Api;
 use crate::error::HttpError;
 use crate::operations::{audit, gateway, token};
 use crate::problems::is_visible;
-use crate::wire::query;
 
-const ROWS_PER_PAGE: usize = 50;
 const AUDIT_ENTRIES_PER_PAGE: usize = 25;
 /// The overview lists this many namespaces.
 const BUSIEST_MAX: usize = 10;
@@ -33,17 +36,7 @@ pub(super) struct View {
     pub(super) tab: Tab,
     /// The namespace that the view is limited to.
     namespace: Option<NamespaceName>,
-    search: String,
-    page: usize,
-    /// Only audit entries with a smaller id.
-    before: Option<u64>,
-}
-
-#[derive(serde::Deserialize)]
-struct ViewQuery {
-    q: Option<String>,
-    page: Option<usize>,
-    before: Option<u64>,
+    selection: Selection,
 }
 
 /// Returns who may open a section.
@@ -57,8 +50,8 @@ pub(crate) fn access(tab: Tab) -> Access {
 
 impl View {
     pub(super) fn parse(uri: &Uri) -> Result<Self, HttpError> {
-        let query: ViewQuery = query::parse(uri.query())?;
-        let search = query.q.as_deref().unwrap_or_default().trim();
+        let selection = Selection::parse(uri)?;
+        let search = selection.search.text();
         let tab = Tab::ALL.into_iter().find(|tab| tab.path() == uri.path()).unwrap_or(Tab::Services);
         let name = match tab {
             Tab::History => Some(search).filter(|name| !name.is_empty()),
@@ -66,13 +59,7 @@ impl View {
         };
         let namespace =
             name.map(|name| name.parse().map_err(|error| HttpError::invalid("ns", error))).transpose()?;
-        Ok(Self {
-            tab,
-            namespace,
-            search: search.to_lowercase(),
-            page: query.page.unwrap_or(1),
-            before: query.before,
-        })
+        Ok(Self { tab, namespace, selection })
     }
 
     pub(super) fn subtitle(&self) -> Option<&str> {
@@ -90,48 +77,35 @@ impl View {
         access(self.tab).check(caller)?;
         self.namespace.iter().try_for_each(|name| caller.check_read(name))?;
         let state = api.member().state();
-        let services = Services { state: &state, caller, reports: &figures.node_reports, now: viewer.now };
-        let page = Page { view: self, state: &state, services, caller, viewer, figures };
+        let services = Services { state: &state, caller, figures, now: viewer.now };
+        let page = Page { selection: &self.selection, state: &state, services, caller, viewer, figures };
 
         Ok(match (self.tab, &self.namespace) {
             (Tab::Overview, _) => page.overview(),
-            (Tab::Services, None) => page.services(),
+            (Tab::Services, None) => page.services()?,
             (Tab::Services, Some(name)) => page.namespace(name)?,
             (Tab::Rollouts, _) => page.rollouts(),
             (Tab::Routes, _) => page.routes()?,
             (Tab::Config, _) => page.config(),
             (Tab::Cluster, _) => view::cluster(viewer, figures),
-            (Tab::Tokens, _) => {
-                let found = token::all(api, &state).into_iter().filter(|token| self.finds(&token.name));
-                view::tokens(viewer, figures, &self.list(found, |token| token))
-            }
+            (Tab::Tokens, _) => view::tokens(viewer, figures, &self.selection.list(token::all(api, &state))),
             (Tab::History, only) => {
-                let entries =
-                    audit::recent(&state, caller, only.clone(), self.before, AUDIT_ENTRIES_PER_PAGE);
+                let entries = audit::recent(
+                    &state,
+                    caller,
+                    only.clone(),
+                    self.selection.before(),
+                    AUDIT_ENTRIES_PER_PAGE,
+                );
                 view::history(viewer, figures, &entries, only.as_ref())
             }
         })
-    }
-
-    fn finds(&self, text: &str) -> bool {
-        self.search.is_empty() || text.to_lowercase().contains(&self.search)
-    }
-
-    /// Returns the items of the requested page, or of the last one.
-    fn list<T, U>(&self, all: impl IntoIterator<Item = T>, convert: impl Fn(T) -> U) -> List<U> {
-        let all: Vec<_> = all.into_iter().collect();
-        let total = all.len();
-        let pages = total.div_ceil(ROWS_PER_PAGE).max(1);
-        let page = self.page.clamp(1, pages);
-
-        let shown = all.into_iter().skip((page - 1) * ROWS_PER_PAGE).take(ROWS_PER_PAGE);
-        List { items: shown.map(convert).collect(), search: self.search.clone(), page, pages, total }
     }
 }
 
 /// One rendering of a view.
 struct Page<'a> {
-    view: &'a View,
+    selection: &'a Selection,
     state: &'a Registry,
     services: Services<'a>,
     caller: &'a Caller,
@@ -171,10 +145,49 @@ impl Page<'_> {
         view::overview(self.viewer, self.figures, totals, &busiest, &self.flagged())
     }
 
-    fn services(&self) -> Vec<Part> {
-        let found = self.namespaces().filter(|record| self.view.finds(record.name.as_str()));
-        let services = self.view.list(found, |record| self.services.service(record));
-        view::services(self.viewer, self.figures, &services)
+    /// Lists the services. A search also finds nodes and routes, and the services that these belong to.
+    fn services(&self) -> Result<Vec<Part>, HttpError> {
+        let search = &self.selection.search;
+        let has_text = !search.text().is_empty();
+        let wants_down_nodes = search.health == Some(HealthFilter::Down);
+        let routes = if has_text && search.health.is_none() { self.found_routes()? } else { Vec::new() };
+        let targets: BTreeSet<_> = routes.iter().filter_map(|route| route.ns.as_ref()).collect();
+
+        let mut services = Vec::new();
+        let mut nodes = Vec::new();
+        let mut is_any_named = false;
+        for record in self
+            .namespaces()
+            .filter(|record| search.health.is_none_or(|it| self.services.counts(record).has_health(it)))
+        {
+            let is_named = search.finds(record.name.as_str()) || search.finds(record.description.as_str());
+            let earlier_nodes = nodes.len();
+            if has_text || wants_down_nodes {
+                nodes.extend(
+                    self.nodes(record)
+                        .filter(|node| (is_named && wants_down_nodes) || node.is_found_by(search)),
+                );
+            }
+            if is_named || nodes.len() > earlier_nodes || targets.contains(&record.name) {
+                services.push(record);
+            }
+            is_any_named |= is_named;
+        }
+        nodes.sort_by_key(|node| !node.is_down());
+
+        let results = Results {
+            services: self.selection.page(Pager::Main, services, |record| self.services.service(record)),
+            nodes: self.selection.page(Pager::FoundNodes, nodes, |node| node),
+            routes: self.selection.page(Pager::FoundRoutes, routes, |route| self.route(route)),
+            is_for_services: is_any_named && !wants_down_nodes,
+        };
+        Ok(view::services(self.viewer, self.figures, &results))
+    }
+
+    /// Returns the nodes that have the selected health.
+    fn nodes<'r>(&'r self, record: &'r NamespaceRecord) -> impl Iterator<Item = ListedNode> {
+        let health = self.selection.search.health;
+        self.services.nodes(record).filter(move |node| health.is_none_or(|health| node.has_health(health)))
     }
 
     fn namespace(&self, name: &NamespaceName) -> Result<Vec<Part>, HttpError> {
@@ -183,54 +196,52 @@ impl Page<'_> {
             &Viewer { may_edit: self.viewer.may_edit && self.caller.may_write(name), ..self.viewer.clone() };
         let record = find(state, name)?;
 
-        let mut found: Vec<_> =
-            self.services.nodes(record).filter(|node| matches(node, &self.view.search)).collect();
-        found.sort_by_key(|node| !node.is_down());
-        let nodes = self.view.list(found, |node| node);
+        let mut nodes: Vec<_> = self.nodes(record).collect();
+        nodes.sort_by_key(|node| !node.is_down());
+        let nodes = self.selection.list(nodes);
 
         let routes = state.resource_records(Route::NAME).filter(|route| route.ns.as_ref() == Some(name));
-        let secrets = self.caller.route_secrets();
-        let routes: Vec<_> = routes.map(|route| secrets.view(route)).collect();
+        let routes: Vec<_> = routes.map(|route| self.route(route)).collect();
         let policy = state.resource::<Policy>(name.as_str()).map(|policy| policy.record.view());
         let service = self.services.with_events(record);
         Ok(view::namespace(viewer, self.figures, &service, &nodes, &routes, policy.as_ref()))
     }
 
     fn rollouts(&self) -> Vec<Part> {
-        let all =
-            self.namespaces().flat_map(|record| record.rollouts.iter().map(move |rollout| (record, rollout)));
-        let mut found: Vec<_> = all
-            .filter(|(record, rollout)| {
-                [record.name.as_str(), rollout.from.as_str(), rollout.to.as_str()]
-                    .iter()
-                    .any(|text| self.view.finds(text))
-            })
-            .collect();
-        found.sort_by_key(|(_, rollout)| Reverse(rollout.id));
-
-        let listed = self.view.list(found, |(record, rollout)| ListedRollout {
-            ns: record.name.clone(),
-            rollout: Arc::clone(rollout),
-            reason: record.rollout_reason(rollout),
-        });
-        view::rollouts(self.viewer, self.figures, &self.flagged(), &listed)
+        let mut all = Vec::new();
+        for record in self.namespaces() {
+            all.extend(record.rollouts.iter().map(|rollout| ListedRollout {
+                ns: record.name.clone(),
+                rollout: Arc::clone(rollout),
+                reason: record.rollout_reason(rollout),
+            }));
+        }
+        all.sort_by_key(|listed| Reverse(listed.rollout.id));
+        view::rollouts(self.viewer, self.figures, &self.flagged(), &self.selection.list(all))
     }
 
     fn routes(&self) -> Result<Vec<Part>, HttpError> {
+        let routes = self.selection.page(Pager::Main, self.found_routes()?, |route| self.route(route));
+        Ok(view::routes(self.viewer, self.figures, &routes))
+    }
+
+    fn found_routes(&self) -> Result<Vec<&Arc<ResourceRecord>>, HttpError> {
+        let search = &self.selection.search;
         let filter = self.caller.filter(None)?;
-        let found = self.state.resource_records(Route::NAME).filter(|route| {
-            let target = route.ns.as_ref().map_or("", NamespaceName::as_str);
-            !filter.hides_spec(route) && (self.view.finds(route.key.name.as_str()) || self.view.finds(target))
-        });
-        let secrets = self.caller.route_secrets();
-        Ok(view::routes(self.viewer, self.figures, &self.view.list(found, |route| secrets.view(route))))
+        let visible = self.state.resource_records(Route::NAME).filter(|route| !filter.hides_spec(route));
+        // A search parses each route.
+        Ok(visible
+            .filter(|route| search.text().is_empty() || self.route(route).is_found_by(search))
+            .collect())
+    }
+
+    fn route(&self, record: &ResourceRecord) -> Resource {
+        self.caller.route_secrets().view(record)
     }
 
     fn config(&self) -> Vec<Part> {
-        let found = self.state.config().filter(|record| {
-            self.caller.may_read_key(record.key.as_str()) && self.view.finds(record.key.as_str())
-        });
-        let entries = self.view.list(found, |record| ListedConfig {
+        let readable = self.state.config().filter(|record| self.caller.may_read_key(record.key.as_str()));
+        let entries = readable.map(|record| ListedConfig {
             key: record.key.to_string(),
             value_type: record.value.value_type(),
             bytes: record.value.json().len() as u64,
@@ -239,7 +250,7 @@ impl Page<'_> {
             may_edit: self.caller.check_write_key(&record.key).is_ok(),
         });
         let viewer = Viewer { may_edit: self.caller.may_write_config(), ..self.viewer.clone() };
-        view::config(&viewer, self.figures, &entries)
+        view::config(&viewer, self.figures, &self.selection.list(entries))
     }
 }
 

@@ -37,6 +37,7 @@ pub use scope::NamespaceDetails;
 use scope::{Dialog, Plan, Scope, words};
 
 use crate::audit;
+use crate::link::namespace_path;
 use crate::model::{Figures, Service, Viewer};
 use crate::navigation::Tab;
 use crate::view::Part;
@@ -70,7 +71,7 @@ pub fn namespace_action(
         "accept" => scope.accept(&figures.rollouts.get(scope.ns())?.extension.changed_paths)?,
         _ => scope.change_rollout(name)?,
     };
-    Some(preview(viewer, fields, dialog, Tab::Services, &format!("/ui/ns/{}", scope.ns())))
+    Some(preview(viewer, fields, dialog, Tab::Services, &namespace_path(scope.ns())))
 }
 
 /// Previews a change of the configuration. `current`: the entry with the key in the field `name` or `new-name`.
@@ -97,7 +98,7 @@ pub fn resource_action(
         "policy" => {
             let name = fields.get("name")?.parse().ok().filter(has_namespace)?;
             let dialog = editor.policy(&name, current, loss);
-            return Some(preview(viewer, fields, dialog, Tab::Services, &format!("/ui/ns/{name}")));
+            return Some(preview(viewer, fields, dialog, Tab::Services, &namespace_path(&name)));
         }
         "route" => editor.route(current, has_namespace, loss)?,
         _ => editor.delete_route(current?, loss),
