@@ -1,17 +1,20 @@
 //! The audit log: who changed what, with a diff of each change.
 
-use kenger_types::NamespaceName;
+use std::collections::BTreeSet;
+
 use kenger_types::audit::{ActorKind, AuditActor, AuditChange, AuditEntry, AuditPage};
+use kenger_types::{NamespaceName, Revision};
 use maud::{Markup, html};
 use serde_json::Value;
 
 use crate::config::value_text;
 use crate::diff::{Budget, diff, diff_within};
-use crate::format::ago;
+use crate::format::{ago, clock_time};
 use crate::language::Language;
 use crate::link::dialog_link;
 use crate::list::search_form;
 use crate::model::Viewer;
+use crate::search::Search;
 
 /// One batch can change thousands of resources.
 const CHANGES_MAX: usize = 10;
@@ -22,39 +25,44 @@ const CONFIG: &str = "config";
 /// The action that writes routes, policies and other resources.
 const BATCH: &str = "resource/batch";
 
-pub(crate) fn log(viewer: &Viewer, page: &AuditPage, only: Option<&NamespaceName>) -> Markup {
+/// `undone`: the revisions that are undone.
+pub(crate) fn log(viewer: &Viewer, page: &AuditPage, undone: &BTreeSet<Revision>, search: &Search) -> Markup {
     let language = viewer.language;
-    let ns = only.map_or("", NamespaceName::as_str);
-    let hint = language.of("Namespace", "命名空间");
+    let hint = language.of("Namespace, key, route or author", "命名空间、键、路由或操作者");
+    let is_undone = |entry: &AuditEntry| entry.revision.is_some_and(|revision| undone.contains(&revision));
 
     html! {
-        div.heading {
+        div.heading data-requested[search.is_active()] {
             h2 { (language.of("Audit log", "审计日志")) }
-            (search_form(language, None, &crate::Search::new(ns, None), hint, None))
+            (search_form(language, None, search, hint, None))
         }
-        @if page.entries.is_empty() { p.empty { (language.of("No changes.", "没有变更。")) } }
-        ol.audit { @for it in &page.entries { (entry(viewer, it)) } }
-        @if let Some(next) = page.next {
-            nav.pages { a rel="next" href=(format!("?q={ns}&before={next}")) { (language.of("Older", "更早")) } }
-        }
+        @if page.entries.is_empty() { p.empty {
+            @if search.is_active() { (language.of("No change matches the search.", "没有匹配的变更。")) }
+            @else { (language.of("No changes.", "没有变更。")) }
+        } }
+        ol.audit { @for it in &page.entries { (entry(viewer, it, is_undone(it))) } }
+        @if let Some(next) = page.next { nav.pages {
+            a rel="next" href=(search.link_with("before", &next.to_string())) { (language.of("Older", "更早")) }
+        } }
     }
 }
 
-fn entry(viewer: &Viewer, entry: &AuditEntry) -> Markup {
+fn entry(viewer: &Viewer, entry: &AuditEntry, is_undone: bool) -> Markup {
     let language = viewer.language;
-    let undoable = entry.revision.filter(|_| entry.undoable);
+    let undoable = entry.revision.filter(|_| entry.undoable && !is_undone);
 
     html! { li id=(format!("entry-{}", entry.id)) {
         details {
             summary {
-                (ago(viewer, entry.time))
+                (clock_time(entry.time))
                 span {
                     b { (action(entry)) } " "
                     @if let Some(first) = entry.changes.first() { (object(first)) }
                     @if entry.changes.len() > 1 { " +" (entry.changes.len() - 1) }
                     @if let Some(reason) = &entry.reason { " · " q { (reason) } }
+                    @if is_undone { " " span.badge.quiet { (language.of("undone", "已撤销")) } }
                 }
-                small { (actor(language, &entry.actor)) }
+                small { (actor(language, &entry.actor)) " · " (ago(viewer, entry.time)) }
             }
             (row_changes(language, entry))
             @if let Some(revision) = entry.revision { p.quiet {
@@ -166,7 +174,7 @@ mod tests {
 
         let mut logged = AuditEntry::new(7, Timestamp::from_unix_ms(0), AuditActor::default(), String::new());
         logged.changes = vec![change; count];
-        entry(&Viewer::reader(Language::English), &logged).into_string()
+        entry(&Viewer::reader(Language::English), &logged, false).into_string()
     }
 
     #[test]

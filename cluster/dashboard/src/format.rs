@@ -102,6 +102,13 @@ pub(crate) fn ago(viewer: &Viewer, at: Timestamp) -> Markup {
     html! { time datetime=(at.to_string()) { (say!(viewer.language, "{age} ago", "{age}前")) } }
 }
 
+/// Shows a date and time in UTC, which `page.js` converts to the viewer's time zone.
+pub(crate) fn clock_time(at: Timestamp) -> Markup {
+    let exact = at.to_string();
+    let seconds = exact.split('.').next().unwrap_or_default().replace('T', " ");
+    html! { time.clock datetime=(exact) title=(exact) { (seconds) " UTC" } }
+}
+
 /// Shows a time in the future or the past.
 pub(crate) fn relative_time(viewer: &Viewer, time: Timestamp) -> Markup {
     let Some(left_ms) = time.unix_ms().checked_sub(viewer.now.unix_ms()) else { return ago(viewer, time) };

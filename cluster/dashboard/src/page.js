@@ -14,7 +14,15 @@ let events, retry;
 function parse(html) {
   const template = document.createElement('template');
   template.innerHTML = html;
+  showLocalTimes(template.content);
   return template.content;
+}
+
+function showLocalTimes(root) {
+  for (const time of root.querySelectorAll('time.clock')) {
+    // Swedish has the format of ISO 8601, with a space before the time.
+    time.textContent = new Date(time.dateTime).toLocaleString('sv', { timeZoneName: 'shortOffset' }).replace('GMT', 'UTC');
+  }
 }
 
 // Makes the children of `parent` equal to those of `next`. Keeps elements that are still there, and with them the focus, the
@@ -158,4 +166,5 @@ tokenOffer?.addEventListener('reset', () => {
 
 window.addEventListener('hashchange', logInByLink);
 logInByLink();
+showLocalTimes(document);
 connect();

@@ -1,6 +1,8 @@
 //! The views. Each consists of parts that are replaced one by one.
 
-use kenger_types::NamespaceName;
+use std::collections::BTreeSet;
+
+use kenger_types::Revision;
 use kenger_types::audit::AuditPage;
 use kenger_types::resource::Resource;
 use kenger_types::token::TokenInfo;
@@ -146,9 +148,10 @@ pub fn history(
     viewer: &Viewer,
     figures: &Figures,
     page: &AuditPage,
-    only: Option<&NamespaceName>,
+    undone: &BTreeSet<Revision>,
+    search: &Search,
 ) -> Vec<Part> {
-    vec![cluster_alerts(viewer, figures), Part::new("history", audit::log(viewer, page, only))]
+    vec![cluster_alerts(viewer, figures), Part::new("history", audit::log(viewer, page, undone, search))]
 }
 
 fn cluster_alerts(viewer: &Viewer, figures: &Figures) -> Part {
@@ -161,7 +164,7 @@ mod tests {
     use std::sync::Arc;
 
     use kenger_types::traffic::{Rates, VersionRate};
-    use kenger_types::{Namespace, NamespaceId, Revision, Timestamp};
+    use kenger_types::{Namespace, NamespaceId, Timestamp};
 
     use super::*;
     use crate::document::document;

@@ -8,6 +8,7 @@ mod action;
 mod collector;
 mod cookie;
 mod handlers;
+mod history;
 mod login;
 mod selection;
 mod service;

@@ -15,6 +15,7 @@ use kenger_types::resource::{Kind, Resource};
 use kenger_types::route::Route;
 use kenger_types::{NamespaceName, Timestamp};
 
+use super::history;
 use super::selection::{Pager, Selection};
 use super::service::{Services, find, is_flagged};
 use crate::access::{Access, Caller};
@@ -23,7 +24,6 @@ use crate::error::HttpError;
 use crate::operations::{audit, gateway, token};
 use crate::problems::is_visible;
 
-const AUDIT_ENTRIES_PER_PAGE: usize = 25;
 /// The overview lists this many namespaces.
 const BUSIEST_MAX: usize = 10;
 /// A view shows at most this many namespaces with a rollout.
@@ -51,12 +51,8 @@ pub(crate) fn access(tab: Tab) -> Access {
 impl View {
     pub(super) fn parse(uri: &Uri) -> Result<Self, HttpError> {
         let selection = Selection::parse(uri)?;
-        let search = selection.search.text();
         let tab = Tab::ALL.into_iter().find(|tab| tab.path() == uri.path()).unwrap_or(Tab::Services);
-        let name = match tab {
-            Tab::History => Some(search).filter(|name| !name.is_empty()),
-            _ => uri.path().strip_prefix(NAMESPACES),
-        };
+        let name = uri.path().strip_prefix(NAMESPACES);
         let namespace =
             name.map(|name| name.parse().map_err(|error| HttpError::invalid("ns", error))).transpose()?;
         Ok(Self { tab, namespace, selection })
@@ -89,15 +85,15 @@ impl View {
             (Tab::Config, _) => page.config(),
             (Tab::Cluster, _) => view::cluster(viewer, figures),
             (Tab::Tokens, _) => view::tokens(viewer, figures, &self.selection.list(token::all(api, &state))),
-            (Tab::History, only) => {
-                let entries = audit::recent(
-                    &state,
-                    caller,
-                    only.clone(),
-                    self.selection.before(),
-                    AUDIT_ENTRIES_PER_PAGE,
-                );
-                view::history(viewer, figures, &entries, only.as_ref())
+            (Tab::History, _) => {
+                let entries = history::entries(&state, caller, &self.selection);
+                view::history(
+                    viewer,
+                    figures,
+                    &entries,
+                    &audit::undone_revisions(&state),
+                    &self.selection.search,
+                )
             }
         })
     }

@@ -164,7 +164,8 @@ async fn a_token_shows_its_own_namespaces_and_offers_only_what_it_allows() {
         assert!(all.contains("secret") && !own.contains("secret"), "{path}: {own}");
     }
     assert!(!overview.text.contains("/ui/tokens") && !overview.text.contains("/ui/config"));
-    assert_eq!(reader("/ui/history?q=secret").await.status, 403);
+    let searched = reader("/ui/history?q=secret").await.text;
+    assert!(searched.contains("No change matches") && !searched.contains("entry-"), "{searched}");
     assert_eq!(reader("/ui/ns/secret").await.status, 403);
     let own = reader("/ui/ns/web").await.text;
     assert!(!own.contains("/ui/action") && page(&server, "/ui/ns/web").await.text.contains("/ui/action"));

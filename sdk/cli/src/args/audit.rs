@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 
 use clap::Args;
 use kenger_types::audit::Since;
-use kenger_types::{NamespaceName, Revision};
+use kenger_types::{ConfigKey, NamespaceName, Revision};
 
 use super::values::{Stale, WaitOption};
 
@@ -12,6 +12,9 @@ use super::values::{Stale, WaitOption};
 pub(crate) struct HistoryArgs {
     /// Name of a namespace, also of a deleted one [default: everything that the token may see]
     pub(crate) ns: Option<NamespaceName>,
+    /// Show only the changes of this configuration entry
+    #[arg(long, conflicts_with = "ns")]
+    pub(crate) key: Option<ConfigKey>,
     /// Show changes since this long ago (1h), or since a date or time in UTC (2026-01-02T03:04:05Z)
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<Since>,

@@ -17,6 +17,7 @@ pub(super) async fn history(client: &Client, args: HistoryArgs, output: Output) 
 
     let mut query = HistoryQuery::default();
     query.ns = args.ns;
+    query.key = args.key;
     query.since = args.since;
     query.revision = args.revision;
     query.before = args.before;

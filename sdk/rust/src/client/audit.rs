@@ -3,7 +3,7 @@
 use http::HeaderValue;
 use kenger_types::api::path;
 use kenger_types::audit::{AuditPage, REASON_HEADER, Reason, Since, Undo, Undone};
-use kenger_types::{NamespaceName, Revision};
+use kenger_types::{ConfigKey, NamespaceName, Revision};
 
 use super::call::{Call, Repeat};
 use super::{Answer, Client, Consistency};
@@ -14,8 +14,10 @@ use crate::transport::RequestBuilder;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HistoryQuery {
-    /// Only changes in the namespace that has this name now, or had it at the time.
+    /// Only changes in the namespace that has this name now, or had it at the time, and of its routes.
     pub ns: Option<NamespaceName>,
+    /// Only changes of this configuration entry.
+    pub key: Option<ConfigKey>,
     /// Only entries from this time on.
     pub since: Option<Since>,
     /// Only the entry of this revision.
@@ -52,6 +54,7 @@ impl Client {
     pub async fn history(&self, query: &HistoryQuery) -> Result<Answer<AuditPage>, Error> {
         let call = Call::get(path::AUDIT_LIST)
             .query("ns", query.ns.as_ref())
+            .query("key", query.key.as_ref())
             .query("since", query.since)
             .query("revision", query.revision)
             .query("before", query.before)

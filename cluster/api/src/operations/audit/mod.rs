@@ -1,7 +1,10 @@
 //! Lists the audit log, and undoes changes.
 
+mod filter;
 mod rights;
 mod view;
+
+use std::collections::BTreeSet;
 
 use kenger_cluster::has_auto_rollouts;
 use kenger_cluster::state::audit::{AuditRecord, Delta};
@@ -11,9 +14,11 @@ use kenger_types::audit::{
 };
 use kenger_types::resource::Kind;
 use kenger_types::route::Route;
-use kenger_types::{NamespaceName, Revision};
+use kenger_types::{ConfigKey, NamespaceName, Revision};
 use schemars::JsonSchema;
 use serde::Deserialize;
+
+pub(crate) use filter::{NamespaceFilter, is_of_key};
 
 use super::{At, Authorized, Consistency, Result, config, openings, propose, read, role, split};
 use crate::access::Caller;
@@ -23,10 +28,15 @@ use crate::error::HttpError;
 /// A page ends with the entry that reaches this size.
 const PAGE_MAX_BYTES: usize = 1 << 20;
 
+/// Says whether a listing has one change of a record.
+type Filter<'a> = &'a dyn Fn(&AuditRecord, &Delta) -> bool;
+
 #[derive(Default, Deserialize, JsonSchema)]
 pub(crate) struct AuditQuery {
-    /// Only changes in the namespace that has this name now, or had it at the time.
+    /// Only changes in the namespace that has this name now, or had it at the time, and of its routes.
     ns: Option<NamespaceName>,
+    /// Only changes of this configuration entry.
+    key: Option<ConfigKey>,
     since: Option<Since>,
     /// Only the entry of this revision.
     revision: Option<Revision>,
@@ -56,29 +66,53 @@ pub(crate) async fn list(
     }
 
     let since_ms = query.since.map_or(0, |since| since.start(api.member().wall_clock()).unix_ms());
-    Ok(read(api, query.consistency).await?.map(|state| page(&state, caller, &query, since_ms)))
+    Ok(read(api, query.consistency).await?.map(|state| {
+        let namespace = query.ns.as_ref().map(|ns| NamespaceFilter::new(&state, ns));
+        let filter = |record: &AuditRecord, delta: &Delta| {
+            // The times are not sorted, because a leader's clock may jump.
+            record.at_ms >= since_ms
+                && namespace.as_ref().is_none_or(|namespace| namespace.selects(record, delta))
+                && query.key.as_ref().is_none_or(|key| is_of_key(delta, key.as_str()))
+        };
+        page(&state, caller, &query, &filter)
+    }))
 }
 
 /// As [`list`], from this member's state. An entry is `undoable` only if this caller may undo it.
 pub(crate) fn recent(
     state: &State,
     caller: &Caller,
-    ns: Option<NamespaceName>,
+    filter: Filter<'_>,
     before: Option<u64>,
     limit: usize,
 ) -> AuditPage {
-    page_with_rights(state, caller, &AuditQuery { ns, before, limit: Some(limit), ..AuditQuery::default() })
+    page_with_rights(
+        state,
+        caller,
+        &AuditQuery { before, limit: Some(limit), ..AuditQuery::default() },
+        filter,
+    )
 }
 
 /// Returns what the caller may see of a revision's entry.
 pub(crate) fn find(state: &State, caller: &Caller, revision: Revision) -> Option<AuditEntry> {
-    page_with_rights(state, caller, &AuditQuery { revision: Some(revision), ..AuditQuery::default() })
-        .entries
-        .pop()
+    let query = AuditQuery { revision: Some(revision), ..AuditQuery::default() };
+    page_with_rights(state, caller, &query, &|_, _| true).entries.pop()
 }
 
-fn page_with_rights(state: &State, caller: &Caller, query: &AuditQuery) -> AuditPage {
-    let mut page = page(state, caller, query, 0);
+/// Returns the revisions that are undone. An undo that was undone itself does not count.
+pub(crate) fn undone_revisions(state: &State) -> BTreeSet<Revision> {
+    let mut undone = BTreeSet::new();
+    for record in state.audit().records() {
+        if record.revision.is_some_and(|revision| !undone.contains(&revision)) {
+            undone.extend(record.undoes);
+        }
+    }
+    undone
+}
+
+fn page_with_rights(state: &State, caller: &Caller, query: &AuditQuery, filter: Filter<'_>) -> AuditPage {
+    let mut page = page(state, caller, query, filter);
     for entry in page.entries.iter_mut().filter(|entry| entry.undoable) {
         let deltas =
             entry.revision.and_then(|revision| state.audit().at_revision(revision)?.undoable_deltas().ok());
@@ -89,22 +123,17 @@ fn page_with_rights(state: &State, caller: &Caller, query: &AuditQuery) -> Audit
     page
 }
 
-fn page(state: &State, caller: &Caller, query: &AuditQuery, since_ms: u64) -> AuditPage {
-    // The times are not sorted, because a leader's clock may jump.
+fn page(state: &State, caller: &Caller, query: &AuditQuery, filter: Filter<'_>) -> AuditPage {
     let is_selected = |record: &AuditRecord| {
-        record.at_ms >= since_ms
-            && query.before.is_none_or(|before| record.id < before)
+        query.before.is_none_or(|before| record.id < before)
             && query.revision.is_none_or(|revision| record.revision == Some(revision))
-    };
-    let is_shown = |delta: &&Delta| {
-        let is_in = |ns| delta.ns.as_ref() == Some(ns) || rights::namespace(state, delta) == Some(ns);
-        query.ns.as_ref().is_none_or(is_in) && rights::may_read(caller, state, delta)
     };
 
     let secrets = caller.route_secrets();
     let mut page = AuditPage::default();
     let mut bytes = 0;
     for record in state.audit().records().filter(|record| is_selected(record)) {
+        let is_shown = |delta: &&Delta| filter(record, delta) && rights::may_read(caller, state, delta);
         let deltas: Vec<_> = record.deltas.iter().filter(is_shown).collect();
         if deltas.is_empty() {
             continue;

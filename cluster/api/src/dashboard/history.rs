@@ -1,0 +1,45 @@
+//! Selects the entries of the audit log for a search.
+
+use kenger_cluster::state::State as Registry;
+use kenger_cluster::state::audit::{AuditRecord, Delta, Value};
+use kenger_page::Search;
+use kenger_types::NamespaceName;
+use kenger_types::audit::AuditPage;
+
+use super::selection::Selection;
+use crate::access::Caller;
+use crate::operations::audit::{self, NamespaceFilter, is_of_key};
+
+const ENTRIES_PER_PAGE: usize = 25;
+
+/// The name of a namespace selects what `kengerctl history` shows for it, and no object with a similar name. Any other text is
+/// searched for.
+pub(super) fn entries(state: &Registry, caller: &Caller, selection: &Selection) -> AuditPage {
+    let search = &selection.search;
+    let name = search.text().parse::<NamespaceName>().ok();
+    let name = name.filter(|name| caller.allows(name) && state.namespace(name).is_some());
+    let namespace = name.as_ref().map(|name| NamespaceFilter::new(state, name));
+
+    let filter = |record: &AuditRecord, delta: &Delta| match &namespace {
+        Some(namespace) => namespace.selects(record, delta) || is_of_key(delta, search.text()),
+        None => mentions(search, record, delta),
+    };
+    audit::recent(state, caller, &filter, selection.before(), ENTRIES_PER_PAGE)
+}
+
+/// Does not look at values, which may be secret.
+fn mentions(search: &Search, record: &AuditRecord, delta: &Delta) -> bool {
+    let client = record.actor.client();
+    let texts = [
+        Some(record.action.as_str()),
+        Some(delta.target.subject.kind()),
+        delta.ns.as_ref().map(NamespaceName::as_str),
+        client.and_then(|client| client.token.as_deref()),
+        client.and_then(|client| client.reason.as_deref()),
+    ];
+    let mut references = delta.before.iter().chain(&delta.after).filter_map(Value::reference);
+
+    texts.into_iter().flatten().any(|text| search.finds(text))
+        || delta.target.subject.name().is_some_and(|name| search.finds_name(&name))
+        || references.any(|target| search.finds(target.as_str()))
+}
