@@ -78,12 +78,15 @@ fn entry(viewer: &Viewer, entry: &AuditEntry, is_undone: bool) -> Markup {
 
 /// Names a batch after its first change, which the heading shows too.
 fn action(entry: &AuditEntry) -> String {
-    match entry.changes.first() {
-        Some(first) if entry.action == BATCH => {
-            let is_deletion = first.after.is_null() && !first.before.is_null();
-            format!("{}/{}", first.kind, if is_deletion { "delete" } else { "set" })
-        }
-        _ => entry.action.clone(),
+    let Some(first) = entry.changes.first() else { return entry.action.clone() };
+    action_name(&entry.action, &first.kind, first.after.is_null() && !first.before.is_null())
+}
+
+/// Returns the name that the log shows for an action on an object of this kind.
+pub fn action_name(action: &str, kind: &str, is_deletion: bool) -> String {
+    match action {
+        BATCH => format!("{kind}/{}", if is_deletion { "delete" } else { "set" }),
+        _ => action.to_owned(),
     }
 }
 

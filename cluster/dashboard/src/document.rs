@@ -40,7 +40,7 @@ pub fn document(
             div.account {
                 (switch(language))
                 @if let Some(name) = &viewer.token_name {
-                    span.token { (say!(language, "Token: {name}", "令牌：{name}")) }
+                    span.token title=(name) { span.minor { (language.of("Token: ", "令牌：")) } (name) }
                     form data-send="/ui/logout" data-body="{}" {
                         button type="submit" { (language.of("Log out", "退出登录")) } output.bad role="alert" {}
                     }

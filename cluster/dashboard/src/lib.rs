@@ -47,6 +47,7 @@ pub mod view;
 pub use action::{
     Fields, NamespaceDetails, Preview, config_action, namespace_action, resource_action, undo_action,
 };
+pub use audit::action_name;
 pub use document::{SCRIPT, STYLE, document, error_page, login};
 pub use health::{Health, NodeReports};
 pub use history::{History, INTERVAL_SECONDS};

@@ -64,13 +64,13 @@ pub(crate) fn row(viewer: &Viewer, versions: Option<&Versions<'_>>, listed: &Lis
 
     html! {
         tr id=(format!("node-{}", node.id)) {
-            td.name {
+            td.name.address {
                 @if versions.is_none() { div { (namespace_link(&node.ns)) } }
                 (stored_name(&address)) @if let Some(zone) = &node.zone { " " small { (zone.as_str()) } }
             }
             td.name.(class) { (status) @for note in notes(language, listed) { " " small { (note) } } }
             td.name { @if let Some(versions) = versions { i.(versions.color(version)) {} } (version_text(version)) }
-            td.n {
+            td.n data-label=(language.of("Weight", "权重")) {
                 (node.weight.get())
                 @if let Some(weight) = node.draining_weight { " " small { "(" (weight.get()) ")" } }
             }

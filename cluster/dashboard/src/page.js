@@ -155,8 +155,12 @@ function logInByLink() {
   const login = tokenOffer ?? document.querySelector(LOGIN);
   if (!login) return;
   login.elements.token.value = token;
-  if (login === tokenOffer) login.hidden = false;
-  else login.requestSubmit();
+  if (login === tokenOffer) {
+    login.hidden = false;
+    login.scrollIntoView({ block: 'nearest' });
+  } else {
+    login.requestSubmit();
+  }
 }
 
 tokenOffer?.addEventListener('reset', () => {

@@ -2,7 +2,7 @@
 
 use kenger_cluster::state::State as Registry;
 use kenger_cluster::state::audit::{AuditRecord, Delta, Value};
-use kenger_page::Search;
+use kenger_page::{Search, action_name};
 use kenger_types::NamespaceName;
 use kenger_types::audit::AuditPage;
 
@@ -30,9 +30,11 @@ pub(super) fn entries(state: &Registry, caller: &Caller, selection: &Selection) 
 /// Does not look at values, which may be secret.
 fn mentions(search: &Search, record: &AuditRecord, delta: &Delta) -> bool {
     let client = record.actor.client();
+    let kind = delta.target.subject.kind();
+    let action = action_name(&record.action, kind, delta.after.is_none());
     let texts = [
-        Some(record.action.as_str()),
-        Some(delta.target.subject.kind()),
+        Some(action.as_str()),
+        Some(kind),
         delta.ns.as_ref().map(NamespaceName::as_str),
         client.and_then(|client| client.token.as_deref()),
         client.and_then(|client| client.reason.as_deref()),
