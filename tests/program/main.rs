@@ -5,6 +5,7 @@
 mod auto_rollout;
 mod certificates;
 mod closed_routes;
+mod dashboard;
 mod data_directories;
 mod dev;
 mod expiry_log;

@@ -2,6 +2,7 @@
 
 mod acme;
 mod ca_proxy;
+mod dashboard;
 mod front_door;
 mod recovery;
 mod sharing;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::client::{Traffic, register_silent_node};
 use super::system::{System, free_base, kill};
-use crate::support::{Browser, eventually, skip};
+use crate::support::{Browser, ESCAPE, eventually, skip};
 
 /// A version of the demo service that fails each request.
 struct FailingService(Child);
@@ -60,23 +60,23 @@ async fn each_action_of_the_page_does_what_it_says() {
     browser.click("#nodes a", "Weight").await;
     browser.fill("dialog input[name=weight]", "777").await;
     browser.until("dialog code", &format!("node weight demo {node} 777")).await;
-    confirm(&browser, &format!("Set the weight of {node}")).await;
+    browser.confirm(&format!("Set the weight of {node}")).await;
     browser.until("#nodes tbody tr", "777").await;
     browser.click("#nodes a", "Drain").await;
-    confirm(&browser, &format!("Drain {node}")).await;
+    browser.confirm(&format!("Drain {node}")).await;
     browser.until("#nodes tbody tr", "draining").await;
     browser.click("#nodes a", "End draining").await;
-    confirm(&browser, &format!("End the draining of {node}")).await;
+    browser.confirm(&format!("End the draining of {node}")).await;
     browser.until("#nodes tbody tr", "online").await;
 
     browser.click("a", "Split the traffic").await;
     browser.fill("dialog input[name='share.v1']", "70").await;
     browser.fill("dialog input[name='share.v2']", "30").await;
     browser.until("dialog code", "split set demo v1=70% v2=30%").await;
-    confirm(&browser, "Split the traffic of demo").await;
+    browser.confirm("Split the traffic of demo").await;
     browser.until("#traffic", "70%").await;
     browser.click("a", "Remove the split").await;
-    confirm(&browser, "Remove the split of demo").await;
+    browser.confirm("Remove the split of demo").await;
     browser.until("#traffic", "by weight").await;
 
     browser.click("a", "Roll out a new version").await;
@@ -84,7 +84,7 @@ async fn each_action_of_the_page_does_what_it_says() {
     browser.until("dialog code", "onerror").await;
     browser.fill("dialog input[name=to]", "v2").await;
     browser.until("dialog code", "rollout start demo --from=v1 --to=v2").await;
-    confirm(&browser, "Roll out a new version of demo").await;
+    browser.confirm("Roll out a new version of demo").await;
     browser.until("#rollouts", "step 1 of").await;
     browser.until("#rollouts .verdict", "v2").await;
     for (link, button, state) in [
@@ -94,7 +94,7 @@ async fn each_action_of_the_page_does_what_it_says() {
         ("Abort", "Abort the rollout", "aborted, back to v1"),
     ] {
         browser.click("#rollouts a", link).await;
-        confirm(&browser, button).await;
+        browser.confirm(button).await;
         browser.until("#rollouts", state).await;
     }
     assert_eq!(browser.value("window.isHacked").await, Value::Null);
@@ -120,7 +120,7 @@ async fn the_page_shows_why_a_release_fails_and_survives_the_loss_of_its_member(
     browser.fill("dialog input[name=to]", "v3").await;
     browser.fill("dialog input[name=steps]", "50,100").await;
     browser.until("dialog code", "rollout start demo --from=v1 --to=v3 --steps=50,100").await;
-    confirm(&browser, "Roll out a new version of demo").await;
+    browser.confirm("Roll out a new version of demo").await;
     browser.until("#rollouts", "waiting for v3 to be ready").await;
     browser.value("window.isSamePage = true").await;
     let service = FailingService::start(&system);
@@ -155,11 +155,11 @@ async fn every_section_shows_markup_as_text_and_fits_a_phone() {
         browser.fill(&format!("dialog [name={field}]"), MARKUP).await;
     }
     browser.until("dialog .diff", MARKUP).await;
-    confirm(&browser, "Add the entry").await;
+    browser.confirm("Add the entry").await;
     browser.click("#config a", "Edit").await;
     browser.fill("dialog textarea", &format!("{MARKUP} edited")).await;
     browser.until("dialog .diff ins", "edited").await;
-    confirm(&browser, &format!("Save {MARKUP}")).await;
+    browser.confirm(&format!("Save {MARKUP}")).await;
 
     // An entry that is deleted during an edit does not take the typed text with it.
     browser.click("#config a", "Edit").await;
@@ -176,11 +176,13 @@ async fn every_section_shows_markup_as_text_and_fits_a_phone() {
         .unwrap();
     browser.until("dialog", "no longer possible").await;
     assert_eq!(browser.value("dialog.querySelector('textarea').value").await, "not saved yet");
+    browser.press(ESCAPE).await;
+    browser.respond(true).await;
     browser.click(".tabs a", "History").await;
     browser.until("#history", "config/delete").await;
     browser.click("#history a", "Undo").await;
     browser.until("dialog .diff ins", "description").await;
-    confirm(&browser, &browser.text("dialog [type=submit]").await).await;
+    browser.confirm(&browser.text("dialog [type=submit]").await).await;
 
     browser.click(".tabs a", "Routes and certificates").await;
     browser.click("a", "Add a route").await;
@@ -188,7 +190,7 @@ async fn every_section_shows_markup_as_text_and_fits_a_phone() {
     browser.fill("dialog [name=target]", "demo").await;
     browser.fill("dialog textarea", &format!("response_headers.set.x-note = '{MARKUP}'")).await;
     browser.until("dialog .diff", MARKUP).await;
-    confirm(&browser, "Add the route").await;
+    browser.confirm("Add the route").await;
     browser.until("#routes", "shop.test").await;
 
     browser.click(".tabs a", "Services").await;
@@ -197,7 +199,7 @@ async fn every_section_shows_markup_as_text_and_fits_a_phone() {
     browser.click("a", "Roll out a new version").await;
     browser.fill("dialog input[name=to]", MARKUP).await;
     browser.until("dialog code", "onerror").await;
-    confirm(&browser, "Roll out a new version of demo").await;
+    browser.confirm("Roll out a new version of demo").await;
 
     browser.resize(390, 800).await;
     let root = browser.value("location.origin").await;
@@ -221,7 +223,7 @@ async fn every_section_shows_markup_as_text_and_fits_a_phone() {
     browser.click("#history a", "Undo").await;
     browser.until("dialog .diff del", "demo").await;
     let button = browser.text("dialog [type=submit]").await;
-    confirm(&browser, &button).await;
+    browser.confirm(&button).await;
     browser.click(".tabs a", "Routes and certificates").await;
     browser.until("#routes", "There are none yet").await;
     assert_eq!(browser.errors().await, [""; 0], "nothing violates the policy of the page");
@@ -283,18 +285,6 @@ async fn an_api_error_has_a_chinese_headline() {
     browser.click("main.narrow button", "登录").await;
     browser.until("output", "令牌缺失或无效").await;
     browser.until("output small", "token").await;
-}
-
-/// Confirms a dialog and waits until it has closed. The page may show the effect earlier, and closing cancels a dialog that a
-/// script has requested meanwhile.
-async fn confirm(browser: &Browser, button: &str) {
-    browser
-        .value(
-            "window.hasClosed = false, dialog.addEventListener('close', () => { window.hasClosed = true })",
-        )
-        .await;
-    browser.click("dialog button", button).await;
-    eventually("the dialog has closed", async || browser.value("window.hasClosed").await == true).await;
 }
 
 /// Registers a node as soon as the members have a leader again.

@@ -18,6 +18,10 @@ const STARTED: &str = "ChromeDriver was started successfully on port ";
 /// Longer than any step of a test.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
+// Keys, as WebDriver encodes them.
+pub(crate) const ENTER: char = '\u{e007}';
+pub(crate) const ESCAPE: char = '\u{e00c}';
+
 pub(crate) struct Browser {
     driver: Child,
     /// The URL of the session.
@@ -128,6 +132,58 @@ impl Browser {
             json!(selector)
         );
         self.value(&set).await;
+    }
+
+    /// Waits until an expression in the page is true.
+    pub(crate) async fn until_true(&self, expression: &str) {
+        eventually(expression, async || self.value(expression).await == true).await;
+    }
+
+    /// Presses a key in the focused element. Unlike an event from a script, it has the browser's default action.
+    pub(crate) async fn press(&self, key: char) {
+        let strokes = ["keyDown", "keyUp"].map(|stroke| json!({"type": stroke, "value": key}));
+        let keyboard = json!({"type": "key", "id": "keyboard", "actions": strokes});
+        self.send(Method::POST, "/actions", json!({"actions": [keyboard]})).await;
+    }
+
+    /// Clicks on whatever is at the center of an element.
+    pub(crate) async fn click_at(&self, selector: &str) {
+        let element = self.value(&format!("document.querySelector({})", json!(selector))).await;
+        let steps = json!([
+            {"type": "pointerMove", "origin": element, "x": 0, "y": 0},
+            {"type": "pointerDown", "button": 0},
+            {"type": "pointerUp", "button": 0},
+        ]);
+        self.send(
+            Method::POST,
+            "/actions",
+            json!({"actions": [{"type": "pointer", "id": "mouse", "actions": steps}]}),
+        )
+        .await;
+    }
+
+    /// Responds to the question of `window.confirm`, and returns its text.
+    pub(crate) async fn respond(&self, is_accepted: bool) -> String {
+        let question = self.send(Method::GET, "/alert/text", Value::Null).await;
+        self.send(Method::POST, if is_accepted { "/alert/accept" } else { "/alert/dismiss" }, json!({}))
+            .await;
+        question.as_str().unwrap().to_owned()
+    }
+
+    /// Returns the cookies of the current page, also those that scripts cannot read.
+    pub(crate) async fn cookies(&self) -> Vec<Value> {
+        serde_json::from_value(self.send(Method::GET, "/cookie", Value::Null).await).unwrap()
+    }
+
+    /// Confirms a dialog of the dashboard and waits until it has closed. The page may show the effect earlier, and closing cancels
+    /// a dialog that a script has requested meanwhile.
+    pub(crate) async fn confirm(&self, button: &str) {
+        self.value(
+            "window.hasClosed = false, dialog.addEventListener('close', () => { window.hasClosed = true })",
+        )
+        .await;
+        self.click("dialog button:enabled", button).await;
+        self.until_true("window.hasClosed").await;
     }
 
     /// Returns the errors of scripts and the violations of the Content-Security-Policy that the browser has logged.

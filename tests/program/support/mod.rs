@@ -12,7 +12,7 @@ use std::time::Duration;
 use kenger_harness as harness;
 use kenger_testkit::Poller;
 
-pub(crate) use browser::Browser;
+pub(crate) use browser::{Browser, ENTER, ESCAPE};
 pub(crate) use cluster::{Cluster, TOKEN};
 pub(crate) use kenger_harness::skip;
 pub(crate) use member::{Member, line, lines_of};

@@ -100,6 +100,13 @@ const ALL: &[&str] = &[
     "kenger::program gateway::health::a_policy_makes_the_django_check_",
     "kenger::program gateway::health::waits_fail_with_the_remedy_",
     "kenger::program reused_addresses::churn::",
+    // Each starts a browser. CI has those of the dashboard's actions and drafts.
+    "kenger::program certificates::dashboard::",
+    "kenger::program dashboard::finding::",
+    "kenger::program dashboard::history::",
+    "kenger::program dashboard::layout::",
+    "kenger::program dashboard::rollouts::",
+    "kenger::program dashboard::sessions::",
     // Long scenarios whose parts have shorter tests.
     "jepsen-tests::process encryption::founding_",
     "jepsen-tests::process releases::a_good_version_",

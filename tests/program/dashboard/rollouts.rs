@@ -1,0 +1,94 @@
+//! The dialogs and buttons of rollouts.
+
+use super::{Dashboard, SUBMIT};
+
+/// Starts a dashboard whose service `web` has equal nodes of v1 and v2. That of v1 is the younger one.
+async fn with_two_versions() -> Option<Dashboard> {
+    let dashboard = Dashboard::start().await?;
+    dashboard.register("web", 2, "v2").await;
+    dashboard.register("web", 1, "v1").await;
+    Some(dashboard)
+}
+
+#[tokio::test]
+async fn the_dialog_offers_the_older_version_as_the_old_one() {
+    let Some(dashboard) = with_two_versions().await else { return };
+    dashboard.open_dialog("ns/web", "Roll out a new version").await;
+    assert_eq!(dashboard.browser.value("dialog.querySelector('[name=from]').value").await, "v1");
+}
+
+#[tokio::test]
+async fn errors_name_the_fields_of_the_dialog() {
+    let Some(dashboard) = with_two_versions().await else { return };
+    let browser = &dashboard.browser;
+    dashboard.cluster.json("rollout start web --from v1 --to v2 --manual").await;
+    dashboard.open("ns/web").await;
+    browser.until("#rollouts", "step 1 of").await;
+    dashboard.cluster.json("rollout abort web").await;
+
+    dashboard.open_dialog("ns/web", "Roll out a new version").await;
+    browser.fill("dialog [name=to]", "V2").await;
+    browser.until("dialog [role=alert]", "name the old one under “Replaces”").await;
+    browser.fill("dialog [name=to]", "v2").await;
+    for (checkbox, label) in
+        [("manual", "“Begin each step manually”"), ("again", "tick “Try a version again that has failed”")]
+    {
+        browser.until("dialog [role=alert]", label).await;
+        assert!(!browser.text("dialog [role=alert]").await.contains("--"));
+        browser.value(&format!("dialog.querySelector('[name={checkbox}]').click()")).await;
+    }
+    browser.confirm("Roll out a new version of web").await;
+    browser.until("#rollouts", "step 1 of").await;
+}
+
+#[tokio::test]
+async fn the_last_promotion_completes_the_rollout() {
+    let Some(dashboard) = with_two_versions().await else { return };
+    let browser = &dashboard.browser;
+    dashboard.cluster.json("rollout start web --from v1 --to v2 --manual --steps 50,100").await;
+
+    dashboard.open_dialog("ns/web", "Next step").await;
+    browser.confirm("Begin the next step").await;
+    browser.click("#rollouts a", "Complete").await;
+    browser.confirm("Complete the rollout").await;
+    browser.until("#rollouts", "done, v2 has replaced v1").await;
+}
+
+#[tokio::test]
+async fn a_stale_dialog_steers_neither_another_rollout_nor_past_a_pause() {
+    let Some(dashboard) = with_two_versions().await else { return };
+    let browser = &dashboard.browser;
+    dashboard.cluster.json("rollout start web --from v1 --to v2 --manual").await;
+
+    for (link, colleague, message, state) in [
+        ("Next step", "rollout pause web", "Someone has paused the rollout", "paused"),
+        ("Abort", "rollout start web --to v3 --manual --replace", "the rollout has ended", "waiting"),
+    ] {
+        dashboard.open_dialog("ns/web", link).await;
+        // As after a lost connection, the dialog is not refreshed.
+        browser.value("(events.close(), clearTimeout(retry), clearTimeout(typing), newest++, true)").await;
+        dashboard.cluster.json(colleague).await;
+
+        browser.value(&format!("document.querySelector('{SUBMIT}').click()")).await;
+        browser.until("dialog", message).await;
+        assert_eq!(dashboard.cluster.json("ns list").await[0]["rollout"]["state"], state);
+    }
+}
+
+#[tokio::test]
+async fn a_token_gets_no_buttons_for_a_rollout_that_it_may_only_read() {
+    let Some(dashboard) = Dashboard::start().await else { return };
+    for ns in ["own", "joint", "other"] {
+        dashboard.register(ns, 1, "v1").await;
+    }
+    dashboard.cluster.json("rollout start own=v2 --manual").await;
+    dashboard.cluster.json("rollout start joint=v2,other=v2 --manual").await;
+    dashboard.log_in_as("team", "--role admin --ns own,joint --read-ns other").await;
+
+    for path in ["", "rollouts"] {
+        dashboard.open(path).await;
+        dashboard.until_count(".rollout", 3).await;
+        let steered = "[...document.querySelectorAll('.rollout:has([data-dialog]) h2 a')].map(link => link.innerText).join()";
+        assert_eq!(dashboard.browser.value(steered).await, "own", "{path}");
+    }
+}
