@@ -39,7 +39,7 @@ impl Searchable for Resource {
         search.finds_name(self.name.as_str())
             || match route.action() {
                 Action::Forward(namespace) => search.finds(namespace.as_str()),
-                Action::Redirect { url, .. } => search.finds_name(&url.to_string()),
+                Action::Redirect { url, .. } => search.finds_name(url.as_ref()),
                 Action::Hidden => false,
             }
     }

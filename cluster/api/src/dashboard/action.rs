@@ -67,31 +67,35 @@ pub(super) fn preview(
                 )
             })
         }
-        _ => {
-            let name = namespace_name(field("ns"))?;
-            caller.check(&name)?;
-            let record = find(state, &name)?;
-            let services = Services { state, caller, figures, now: viewer.now };
-            let details = NamespaceDetails {
-                nodes: services.nodes(record).filter(|node| !node.is_lost).collect(),
-                policy: state
-                    .resource::<Policy>(name.as_str())
-                    .map(|policy| policy.value)
-                    .unwrap_or_default(),
-                standings: state.standings(record),
-                stable: state.stable_version(record, None).filter(|_| has_auto_rollouts(state, &name)),
-                rollout_rejection: &|request| {
-                    rollout::check_start(state, caller, request.clone(), &figures.gateways)
-                        .err()
-                        .map(ApiError::from)
-                },
-            };
-            kenger_page::namespace_action(viewer, figures, &services.service(record), &details, fields)
-        }
+        _ => of_namespace(state, caller, viewer, figures, fields)?,
     };
 
     let message = "this action is no longer possible: its object is gone, or the rollout has ended";
     preview.ok_or_else(|| HttpError::new(ErrorCode::PathNotFound, message))
+}
+
+fn of_namespace(
+    state: &Registry,
+    caller: &Caller,
+    viewer: &Viewer,
+    figures: &Figures,
+    fields: &Fields,
+) -> Result<Option<Preview>, HttpError> {
+    let name = namespace_name(fields.get("ns").map_or("", String::as_str))?;
+    caller.check(&name)?;
+    let record = find(state, &name)?;
+
+    let services = Services { state, caller, figures, now: viewer.now };
+    let details = NamespaceDetails {
+        nodes: services.nodes(record).filter(|node| !node.is_lost).collect(),
+        policy: state.resource::<Policy>(name.as_str()).map(|policy| policy.value).unwrap_or_default(),
+        standings: state.standings(record),
+        stable: state.stable_version(record, None).filter(|_| has_auto_rollouts(state, &name)),
+        rollout_rejection: &|request| {
+            rollout::check_start(state, caller, request.clone(), &figures.gateways).err().map(ApiError::from)
+        },
+    };
+    Ok(kenger_page::namespace_action(viewer, figures, &services.service(record), &details, fields))
 }
 
 fn namespace_name(text: &str) -> Result<NamespaceName, HttpError> {
