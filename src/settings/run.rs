@@ -124,7 +124,7 @@ impl Program for Run {
         let metadata = metadata(r, meta, version);
         Some(RunConfig {
             registry,
-            names_registry: r.source("registry") != Source::Default,
+            names_registry: matches!(r.source("registry"), Source::File | Source::Flag),
             credentials,
             members_file,
             namespace: namespace?,

@@ -3,7 +3,7 @@
 use kenger_types::ApiError;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use crate::error::{headline, headlines};
+use crate::error::{describe, headlines};
 use crate::language::Language;
 use crate::link::member_link;
 use crate::model::{Figures, Viewer};
@@ -11,7 +11,7 @@ use crate::navigation::{Tab, navigation};
 use crate::view::Part;
 
 /// Served as `/ui/page.js` and `/ui/page.css`.
-pub const SCRIPT: &str = include_str!("page.js");
+pub const SCRIPT: &str = concat!(include_str!("dialog.js"), include_str!("page.js"));
 pub const STYLE: &str = include_str!("page.css");
 
 /// The letter K.
@@ -39,7 +39,8 @@ pub fn document(
             (navigation(viewer, tab))
             div.account {
                 (switch(language))
-                @if viewer.has_token {
+                @if let Some(name) = &viewer.token_name {
+                    span.token title=(name) { span.minor { (language.of("Token: ", "令牌：")) } (name) }
                     form data-send="/ui/logout" data-body="{}" {
                         button type="submit" { (language.of("Log out", "退出登录")) } output.bad role="alert" {}
                     }
@@ -47,6 +48,7 @@ pub fn document(
             }
         }
         div.content {
+            @if viewer.token_name.is_some() { (token_offer(language)) }
             @if is_live { p #connection role="status" hidden {
                 (language.of("The connection is lost, so the data is stale. Reconnecting …", "连接已断开，数据不是最新的，正在重试……"))
             } }
@@ -112,14 +114,28 @@ pub fn login(language: Language) -> String {
 /// Shows an error of the API; `None` if the response was not one.
 pub fn error_page(language: Language, error: Option<&ApiError>) -> String {
     let content = html! { main.narrow {
-        p.bad role="alert" { @match error.map(|error| (headline(language, error.error), &error.message)) {
-            Some((Some(headline), message)) => { (headline) " " small lang="en" { (message) } },
-            Some((None, message)) => (message),
+        p.bad role="alert" { @match error {
+            Some(error) => (describe(language, error)),
             None => (language.of("The member sent an unexpected response.", "成员返回了意外的响应。")),
         } }
+        (token_offer(language))
         p.actions { a href="/ui/" { (Tab::Overview.title(language)) } }
     } };
     page(language, "", &content)
+}
+
+/// Asks before the token of a link replaces the session. `page.js` fills it in and shows it.
+fn token_offer(language: Language) -> Markup {
+    html! { form #token-offer data-send="/ui/login" data-body="{}" role="alert" hidden {
+        p { (language.of(
+            "This link contains a token, but you are already logged in. Log in with the link's token instead?",
+            "此链接带有令牌，但你已经登录。要改用链接中的令牌登录吗？"
+        )) }
+        input type="hidden" name="token";
+        button type="submit" { (language.of("Use the link's token", "使用链接中的令牌")) } " "
+        button type="reset" { (language.of("Keep my session", "保持当前会话")) }
+        output.bad role="alert" {}
+    } }
 }
 
 /// Links to the same page in the other language.
@@ -144,11 +160,32 @@ fn page(language: Language, title: &str, content: &Markup) -> String {
                 link rel="stylesheet" href="/ui/page.css";
                 script src="/ui/page.js" defer {}
             }
-            body data-errors=[headlines(language)] data-lost=(language.of(
-                "No response. Check whether the change was made before you try again.",
-                "没有响应。重试之前，请先检查更改是否已生效。"
-            )) { (content) }
+            (body(language, content))
         }
     };
     page.into_string()
+}
+
+/// The attributes are the texts of `dialog.js`.
+fn body(language: Language, content: &Markup) -> Markup {
+    let lost = language.of(
+        "No response. Check whether the change was made before you try again.",
+        "没有响应。重试之前，请先检查更改是否已生效。",
+    );
+    let unavailable =
+        language.of("The member does not respond. Nothing has been changed.", "成员没有响应，未做任何更改。");
+    let changed = language.of(
+        "The effect has changed just now, so nothing was sent. Check it, and confirm again.",
+        "此操作的影响刚刚发生了变化，因此尚未执行。请检查后再次确认。",
+    );
+    let logged_out = language.of(
+        "Your session has ended. Log in again to continue with what you have typed.",
+        "会话已结束。重新登录后可继续编辑，已输入的内容不会丢失。",
+    );
+    let discard = language.of("Discard what you have typed?", "要放弃已输入的内容吗？");
+
+    html! {
+        body data-errors=[headlines(language)] data-lost=(lost) data-unavailable=(unavailable) data-changed=(changed)
+            data-logged-out=(logged_out) data-discard=(discard) { (content) }
+    }
 }

@@ -1,5 +1,6 @@
 //! Formats numbers and texts for cells.
 
+use kenger_manifest::idn;
 use kenger_types::Timestamp;
 use kenger_types::name::version_label;
 use kenger_types::text::age;
@@ -101,11 +102,24 @@ pub(crate) fn ago(viewer: &Viewer, at: Timestamp) -> Markup {
     html! { time datetime=(at.to_string()) { (say!(viewer.language, "{age} ago", "{age}前")) } }
 }
 
+/// Shows a date and time in UTC, which `page.js` converts to the viewer's time zone.
+pub(crate) fn clock_time(at: Timestamp) -> Markup {
+    let exact = at.to_string();
+    let seconds = exact.split('.').next().unwrap_or_default().replace('T', " ");
+    html! { time.clock datetime=(exact) title=(exact) { (seconds) " UTC" } }
+}
+
 /// Shows a time in the future or the past.
 pub(crate) fn relative_time(viewer: &Viewer, time: Timestamp) -> Markup {
     let Some(left_ms) = time.unix_ms().checked_sub(viewer.now.unix_ms()) else { return ago(viewer, time) };
     let left = duration(viewer.language, left_ms / 1_000);
     html! { time datetime=(time.to_string()) { (say!(viewer.language, "in {left}", "{left}后")) } }
+}
+
+/// Shows an address or the name of a route, and its Unicode spelling if that differs.
+pub(crate) fn stored_name(name: &str) -> Markup {
+    let unicode = idn::to_unicode(name);
+    html! { code { (name) } @if unicode != name { " " small { bdi { (unicode) } } } }
 }
 
 /// Shows the text between backticks as code.

@@ -1,13 +1,13 @@
 //! The dashboard of a member: turns data into HTML. It has no I/O; `kenger-api` collects the data and serves the pages.
 //!
 //! A view consists of *parts*, each an element with an id. While a view is open, the member sends the parts that have changed,
-//! and `page.js` replaces them.
+//! and `page.js` replaces them. `dialog.js` shows actions. Both are served as one script.
 //!
 //! Each text stands in the code in English and Chinese. The reasons of the leader and the gateways are declared in both
 //! languages in `kenger_types::reason`.
 //!
-//! Modules use each other in one direction: `language` ← `history` ← `model` ← `format`, `link`, `list`, `error`,
-//! `diff` ← `drawing`, `graph`, `resource` ← `rollout` ← the other parts ← `view` ← `action` ← `document`.
+//! Modules use each other in one direction: `language` ← `health`, `history`, `search` ← `model` ← `format`, `link`, `list`, `error`,
+//! `diff` ← `drawing`, `graph`, `resource` ← `rollout` ← the other parts ← `results` ← `view` ← `action` ← `document`.
 
 #[macro_use]
 mod language;
@@ -25,6 +25,7 @@ mod error;
 mod flow;
 mod format;
 mod graph;
+mod health;
 mod history;
 mod link;
 mod list;
@@ -32,7 +33,9 @@ mod model;
 mod navigation;
 mod nodes;
 mod resource;
+mod results;
 mod rollout;
+mod search;
 mod services;
 #[cfg(test)]
 mod source;
@@ -41,8 +44,12 @@ mod tokens;
 mod traffic;
 pub mod view;
 
-pub use action::{Fields, Preview, config_action, namespace_action, resource_action, undo_action};
+pub use action::{
+    Fields, NamespaceDetails, Preview, config_action, namespace_action, resource_action, undo_action,
+};
+pub use audit::action_name;
 pub use document::{SCRIPT, STYLE, document, error_page, login};
+pub use health::{Health, NodeReports};
 pub use history::{History, INTERVAL_SECONDS};
 pub use language::Language;
 pub use model::{
@@ -50,5 +57,7 @@ pub use model::{
     Totals, VersionNodes, Viewer,
 };
 pub use navigation::Tab;
+pub use results::Results;
 pub use rollout::is_current;
+pub use search::{HealthFilter, Search, Searchable};
 pub use view::Part;

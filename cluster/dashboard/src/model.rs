@@ -15,10 +15,14 @@ use kenger_types::problem::Problem;
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::split::OTHER_VERSIONS;
 use kenger_types::traffic::{Rates, VersionRate};
-use kenger_types::{Extended, Namespace, NamespaceName, Node, Revision, ServiceVersion, Share, Timestamp};
+use kenger_types::{
+    Extended, Namespace, NamespaceName, Node, NodeStatus, Revision, ServiceVersion, Share, Timestamp,
+};
 
+use crate::health::{Health, NodeReports};
 use crate::history::History;
 use crate::language::Language;
+use crate::search::{HealthFilter, Search};
 
 /// The person who looks at a page.
 #[derive(Debug, Clone)]
@@ -28,8 +32,8 @@ pub struct Viewer {
     pub may_edit: bool,
     pub may_read_config: bool,
     pub is_cluster_admin: bool,
-    /// The viewer has sent a token, and can log out.
-    pub has_token: bool,
+    /// `None` if the cluster needs no token.
+    pub token_name: Option<String>,
     /// The page was opened through a gateway, which finds another member if this one fails.
     pub is_passed_on: bool,
     pub opened_at: OpenedAt,
@@ -67,7 +71,7 @@ impl Viewer {
             may_edit: false,
             may_read_config: false,
             is_cluster_admin: false,
-            has_token: false,
+            token_name: None,
             is_passed_on: false,
             opened_at: OpenedAt::ListedAddress,
             now: Timestamp::from_unix_ms(0),
@@ -106,6 +110,7 @@ pub struct Figures {
     pub gateways: Arc<Vec<WithDiagnostics<Gateway>>>,
     /// Otherwise the leader has not responded, and `gateways` is its last list.
     pub are_gateways_current: bool,
+    pub node_reports: Arc<NodeReports>,
     pub certificates: Arc<CertificateList>,
     pub problems: Arc<Vec<Problem>>,
     /// `None` if the traffic is unknown, which is not the same as no traffic.
@@ -130,6 +135,8 @@ pub struct Service {
     pub namespace: Namespace,
     /// The reason of its last rollout.
     pub rollout_reason: Option<Reason>,
+    /// The token's role applies to it, and to all that are released together with it.
+    pub may_steer: bool,
     /// By version; empty for nodes without one. Those with the most nodes, if there are very many.
     pub versions: BTreeMap<String, VersionNodes>,
     /// The number of versions that are not in the list.
@@ -174,9 +181,7 @@ pub struct ListedConfig {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Totals {
     pub namespaces: usize,
-    /// With those that were lost recently.
-    pub nodes: u64,
-    pub online: u64,
+    pub nodes: VersionNodes,
 }
 
 /// The nodes of one version.
@@ -184,22 +189,76 @@ pub struct Totals {
 pub struct VersionNodes {
     /// The number of registered nodes.
     pub all: u64,
+    /// Nodes that send heartbeats, and that no gateway finds unfit.
     pub online: u64,
+    /// Those of the online nodes that no gateway has checked.
+    pub unknown: u64,
+    /// Nodes that send heartbeats, but are not fit to serve.
+    pub failing: u64,
     /// Nodes that were removed in the last minutes, because their heartbeats had stopped.
     pub lost: u64,
+}
+
+impl VersionNodes {
+    pub fn add(&mut self, other: Self) {
+        let Self { all, online, unknown, failing, lost } = other;
+        self.all += all;
+        self.online += online;
+        self.unknown += unknown;
+        self.failing += failing;
+        self.lost += lost;
+    }
+
+    /// A service is healthy if it has nodes, and all of them are.
+    pub fn has_health(self, filter: HealthFilter) -> bool {
+        match filter {
+            HealthFilter::Down => self.down() > 0,
+            HealthFilter::Unknown => self.unknown > 0,
+            HealthFilter::Healthy => self.all > 0 && self.down() == 0 && self.unknown == 0,
+        }
+    }
+
+    /// Returns the number of nodes that should be online.
+    pub(crate) fn expected(self) -> u64 {
+        self.all + self.lost
+    }
+
+    /// Returns the number of nodes that are offline, failing or lost. Only these are shown in red.
+    pub(crate) fn down(self) -> u64 {
+        self.expected() - self.online
+    }
 }
 
 /// One page of a long list.
 #[derive(Debug, Clone)]
 pub struct List<T> {
     pub items: Vec<T>,
-    /// The text that all items contain; may be empty.
-    pub search: String,
+    pub search: Search,
+    /// The viewer has searched for it or turned its page, so it must be on the screen.
+    pub is_requested: bool,
+    /// The query parameter with the number of the page.
+    pub page_parameter: &'static str,
     /// The number of this page, from 1 on.
     pub page: usize,
     pub pages: usize,
     /// The number of items on all pages.
     pub total: usize,
+}
+
+#[cfg(test)]
+impl<T> List<T> {
+    pub(crate) fn example(items: Vec<T>, search: &str) -> Self {
+        let total = items.len();
+        Self {
+            items,
+            search: Search::new(search, None),
+            is_requested: false,
+            page_parameter: "page",
+            page: 1,
+            pages: 1,
+            total,
+        }
+    }
 }
 
 /// A node as the registry and the gateways see it.
@@ -211,8 +270,30 @@ pub struct ListedNode {
     pub is_not_serving: bool,
     /// Requests in flight. `None` if there are too many nodes for the reports of the gateways.
     pub in_flight: Option<u64>,
-    /// The first reason why a gateway finds the node unfit, and the number of gateways that do.
-    pub problem: Option<(Reason, usize)>,
+    pub health: Health,
+    /// The registry has removed it in the last minutes, because its heartbeats had stopped.
+    pub is_lost: bool,
+    /// It is on standby, but its version gets requests.
+    pub serves_without_share: bool,
+    /// The token's role applies to its namespace.
+    pub is_writable: bool,
+}
+
+impl ListedNode {
+    pub fn has_health(&self, filter: HealthFilter) -> bool {
+        match filter {
+            HealthFilter::Down => self.is_down(),
+            HealthFilter::Unknown => !self.is_down() && self.health == Health::Unknown,
+            HealthFilter::Healthy => !self.is_down() && self.health == Health::Passing,
+        }
+    }
+
+    /// Returns true if the node is offline, failing or lost.
+    pub fn is_down(&self) -> bool {
+        self.is_lost
+            || self.node.status == NodeStatus::Offline
+            || matches!(self.health, Health::Failing { .. })
+    }
 }
 
 impl Service {
@@ -282,6 +363,10 @@ impl Figures {
         Some(versions.and_then(|versions| versions.get(version)).cloned().unwrap_or_default())
     }
 
+    pub fn has_requests(&self, name: &NamespaceName, version: &str) -> bool {
+        self.rate(name, version).is_some_and(|rate| rate.per_second > 0.0)
+    }
+
     /// Adds an interval to the graphs. `rates` is `None` if no gateway has reported; `namespaces` are all that exist.
     pub fn add_interval<'a>(
         &mut self,
@@ -331,6 +416,28 @@ pub(crate) fn example_service(rollout: Option<Rollout>) -> Service {
         nodes: VersionNodes::default(),
         events: Vec::new(),
         rollout_reason: None,
+        may_steer: true,
+    }
+}
+
+/// Returns a node of `web` that passes its checks.
+#[cfg(test)]
+pub(crate) fn example_node(id: u64, version: &str) -> ListedNode {
+    let at = Timestamp::from_unix_ms(0);
+    let node = serde_json::json!({
+        "id": id, "ns": "web", "host": "127.0.0.1", "port": id, "weight": 100, "registered_weight": 100,
+        "status": "online", "metadata": {"version": version},
+        "created_at": at, "updated_at": at, "mod_revision": 1,
+    });
+    ListedNode {
+        node: serde_json::from_value(node).unwrap(),
+        is_static: false,
+        is_not_serving: false,
+        in_flight: None,
+        health: Health::Passing,
+        is_lost: false,
+        serves_without_share: false,
+        is_writable: true,
     }
 }
 

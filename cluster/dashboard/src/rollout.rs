@@ -11,6 +11,7 @@ use crate::language::Language;
 use crate::link::{action_link, namespace_link};
 use crate::list::{self, Column, Listing};
 use crate::model::{Figures, List, ListedRollout, RolloutEvent, Service, Versions, Viewer};
+use crate::search::{Search, Searchable};
 
 /// An ended rollout is shown for this time.
 const SHOWN_MS: u64 = 3_600_000;
@@ -97,7 +98,8 @@ pub(crate) fn table(viewer: &Viewer, rollouts: &List<ListedRollout>) -> Markup {
     let listing = Listing {
         language,
         title: language.of("All rollouts", "全部发布"),
-        search_hint: language.of("Namespace or version", "命名空间或版本"),
+        search_hint: language.of("Namespace, version or state", "命名空间、版本或状态"),
+        filter: None,
         add: None,
         list: rollouts,
     };
@@ -110,6 +112,14 @@ pub(crate) fn table(viewer: &Viewer, rollouts: &List<ListedRollout>) -> Markup {
         Column::new(language.of("Started", "开始时间")),
     ];
     listing.render(columns, |listed| row(viewer, listed))
+}
+
+impl Searchable for ListedRollout {
+    fn is_found_by(&self, search: &Search) -> bool {
+        let Self { ns, rollout, .. } = self;
+        [ns.as_str(), rollout.from.label(), rollout.to.label()].iter().any(|text| search.finds(text))
+            || search.finds_words(|language| state_text(language, rollout.state))
+    }
 }
 
 fn row(viewer: &Viewer, ListedRollout { ns, rollout, reason }: &ListedRollout) -> Markup {
@@ -145,11 +155,8 @@ fn panel(viewer: &Viewer, figures: &Figures, service: &Service, rollout: &Rollou
         article.rollout.(state_class(rollout.state)) id=(format!("rollout-{}", service.namespace.id)) {
             div.heading {
                 h2 { (namespace_link(name)) " " (versions_text(rollout)) " " em { (summary(language, rollout)) } }
-                @if viewer.may_edit && rollout.state.is_active() { p.actions {
-                    @if now.is_some_and(|now| !now.extension.changed_paths.is_empty()) {
-                        (action_link(language.of("Accept changes", "接受变化"), "accept", name, &[]))
-                    }
-                    (actions(language, name, rollout))
+                @if viewer.may_edit && service.may_steer && rollout.state.is_active() { p.actions {
+                    (actions(language, name, rollout, now.is_some_and(|now| !now.extension.changed_paths.is_empty())))
                 } }
             }
             @if let Some(reason) = &service.rollout_reason { p.reason { (with_code(&language.reason(reason))) } }
@@ -163,6 +170,9 @@ fn panel(viewer: &Viewer, figures: &Figures, service: &Service, rollout: &Rollou
                 div {
                     (figures_table(language, service, figures, rollout, evidence))
                     p.quiet { (figures_caption(language, now.is_some())) }
+                    @if let Some(calls) = now.map(|now| now.direct_calls).filter(|calls| *calls > 0) {
+                        p.quiet { (say!(language, "Direct callers reported {calls} of them.", "其中 {calls} 次由直连调用方上报。")) }
+                    }
                 }
             }
             @if let Some(now) = now { (details(language, &rollout.reason, &now.extension)) }
@@ -183,6 +193,13 @@ fn progress(language: Language, rollout: &Rollout, now: &RolloutNow) -> String {
     let settings = &rollout.settings;
     let planned = if rollout.is_last_step() { settings.bake_seconds } else { settings.step_seconds };
     let [seconds, planned] = [now.step_seconds, planned].map(|seconds| duration(language, seconds.into()));
+    if settings.manual && rollout.is_last_step() {
+        return say!(
+            language,
+            "{seconds} in this step. You complete the rollout.",
+            "本阶段已 {seconds}，由你完成发布。"
+        );
+    }
     if settings.manual {
         return say!(
             language,
@@ -193,17 +210,24 @@ fn progress(language: Language, rollout: &Rollout, now: &RolloutNow) -> String {
     say!(language, "{seconds} in this step (at least {planned}).", "本阶段已 {seconds}（至少 {planned}）。")
 }
 
-fn actions(language: Language, name: &NamespaceName, rollout: &Rollout) -> Markup {
+fn actions(language: Language, name: &NamespaceName, rollout: &Rollout, has_changed_paths: bool) -> Markup {
+    let id = rollout.id.to_string();
+    let step = rollout.step.to_string();
+    let link = |text, action| action_link(text, action, name, &[("rollout", &id), ("step", &step)]);
+    let promotion = match rollout.is_last_step() {
+        true => language.of("Complete", "完成发布"),
+        false => language.of("Next step", "进入下一阶段"),
+    };
+
     html! {
+        @if has_changed_paths { (link(language.of("Accept changes", "接受变化"), "accept")) }
         @if rollout.state == RolloutState::Paused {
-            (action_link(language.of("Resume", "继续"), "resume", name, &[]))
+            (link(language.of("Resume", "继续"), "resume"))
         } @else {
-            (action_link(language.of("Pause", "暂停"), "pause", name, &[]))
+            (link(language.of("Pause", "暂停"), "pause"))
         }
-        @if rollout.step > 0 {
-            (action_link(language.of("Next step", "进入下一阶段"), "promote", name, &[("step", &rollout.step.to_string())]))
-        }
-        (action_link(language.of("Abort", "中止"), "abort", name, &[]))
+        @if rollout.step > 0 { (link(promotion, "promote")) }
+        (link(language.of("Abort", "中止"), "abort"))
     }
 }
 
@@ -298,7 +322,6 @@ fn details(language: Language, reason: &str, details: &RolloutDetails) -> Markup
 #[cfg(test)]
 mod tests {
     use kenger_types::Extended;
-    use kenger_types::policy::Policy;
     use kenger_types::rollout_options::RolloutOptions;
 
     use super::*;
@@ -318,16 +341,18 @@ mod tests {
             step_seconds: 0,
             reporting: 1,
             silent: 0,
-            direct_calls: 0,
+            direct_calls: 7,
         };
         let mut extension = RolloutDetails::default();
         extension.changed_paths = vec!["GET /<old>".to_owned()];
         figures.rollouts.insert(service.name().clone(), Extended { inner, extension });
         let html = panel(&viewer, &figures, &service, &rollout).0;
         assert!(html.contains("do=accept") && html.contains("GET /&lt;old&gt;"), "{html}");
+        assert!(html.contains("Direct callers reported 7 of them."), "{html}");
 
         let fields = [("do".to_owned(), "accept".to_owned())].into();
-        let preview = crate::namespace_action(&viewer, &figures, &service, &[], &Policy::default(), &fields);
+        let details = crate::NamespaceDetails::example(Vec::new());
+        let preview = crate::namespace_action(&viewer, &figures, &service, &details, &fields);
         let html = preview.unwrap().part.html.replace("&quot;", "'");
         assert!(html.contains("{'ns':'web','paths':['GET /&lt;old&gt;'],'rollout':5}"), "{html}");
     }

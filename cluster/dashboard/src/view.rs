@@ -1,6 +1,8 @@
 //! The views. Each consists of parts that are replaced one by one.
 
-use kenger_types::NamespaceName;
+use std::collections::BTreeSet;
+
+use kenger_types::Revision;
 use kenger_types::audit::AuditPage;
 use kenger_types::resource::Resource;
 use kenger_types::token::TokenInfo;
@@ -15,6 +17,8 @@ use crate::model::{
     Figures, List, ListedConfig, ListedNode, ListedRollout, Service, Totals, Versions, Viewer,
 };
 use crate::navigation::Tab;
+use crate::results::{self, Results};
+use crate::search::Search;
 use crate::{audit, nodes, resource, rollout, tiles, traffic};
 
 /// A part of a view.
@@ -58,6 +62,7 @@ pub fn overview(
     vec![
         cluster_alerts(viewer, figures),
         Part::new("tiles", tiles::of_all(language, figures, totals)),
+        Part::new("search", results::form(language, &Search::default())),
         Part::new("rollouts", rollout::current(viewer, figures, flagged)),
         Part::new("graphs", traffic::of_all(language, figures, flagged)),
         Part::new("namespaces", namespaces),
@@ -65,9 +70,14 @@ pub fn overview(
     ]
 }
 
-pub fn services(viewer: &Viewer, figures: &Figures, services: &List<Service>) -> Vec<Part> {
-    let namespaces = crate::services::all(viewer.language, figures, services);
-    vec![cluster_alerts(viewer, figures), Part::new("namespaces", namespaces)]
+pub fn services(viewer: &Viewer, figures: &Figures, results: &Results) -> Vec<Part> {
+    let language = viewer.language;
+    let mut lists =
+        vec![Part::new("nodes", results.nodes(viewer)), Part::new("routes", results.routes(viewer, figures))];
+    let position = if results.is_for_services { 0 } else { lists.len() };
+    lists.insert(position, Part::new("namespaces", results.services(language, figures)));
+
+    [vec![cluster_alerts(viewer, figures), Part::new("search", results.summary(language))], lists].concat()
 }
 
 /// Shows one namespace with its nodes.
@@ -91,7 +101,7 @@ pub fn namespace(
         Part::new("rollouts", rollout::current(viewer, figures, flagged)),
         Part::new("traffic", flow.render()),
         Part::new("graphs", traffic::of_service(language, figures, service, versions)),
-        Part::new("nodes", nodes::nodes(viewer, figures, service, versions, listed)),
+        Part::new("nodes", nodes::nodes(viewer, versions, listed)),
         Part::new("policy", resource::policy(viewer, service.name(), policy)),
         Part::new("changes", changes(viewer, own)),
     ]
@@ -138,9 +148,10 @@ pub fn history(
     viewer: &Viewer,
     figures: &Figures,
     page: &AuditPage,
-    only: Option<&NamespaceName>,
+    undone: &BTreeSet<Revision>,
+    search: &Search,
 ) -> Vec<Part> {
-    vec![cluster_alerts(viewer, figures), Part::new("history", audit::log(viewer, page, only))]
+    vec![cluster_alerts(viewer, figures), Part::new("history", audit::log(viewer, page, undone, search))]
 }
 
 fn cluster_alerts(viewer: &Viewer, figures: &Figures) -> Part {
@@ -153,7 +164,7 @@ mod tests {
     use std::sync::Arc;
 
     use kenger_types::traffic::{Rates, VersionRate};
-    use kenger_types::{Namespace, NamespaceId, Revision, Timestamp};
+    use kenger_types::{Namespace, NamespaceId, Timestamp};
 
     use super::*;
     use crate::document::document;
@@ -164,7 +175,7 @@ mod tests {
 
     fn service(id: u64) -> Service {
         let name = format!("service-{id}").parse().unwrap();
-        let nodes = VersionNodes { all: 2, online: 2, lost: 0 };
+        let nodes = VersionNodes { all: 2, online: 2, ..VersionNodes::default() };
         Service {
             namespace: Namespace::new(NamespaceId(id), name, Timestamp::from_unix_ms(0), Revision(1)),
             versions: VERSIONS.map(|version| (version.to_owned(), nodes)).into(),
@@ -172,6 +183,7 @@ mod tests {
             nodes,
             events: Vec::new(),
             rollout_reason: None,
+            may_steer: false,
         }
     }
 
@@ -195,12 +207,16 @@ mod tests {
         let all: Vec<_> = (0..500).map(service).collect();
         let figures = figures(&all);
         let totals = Totals { namespaces: all.len(), ..Totals::default() };
-        let list =
-            List { items: all[..50].to_vec(), search: String::new(), page: 1, pages: 10, total: all.len() };
+        let results = Results {
+            services: List::example(all[..50].to_vec(), ""),
+            nodes: List::example(Vec::new(), ""),
+            routes: List::example(Vec::new(), ""),
+            is_for_services: true,
+        };
 
         for (tab, parts) in [
             (Tab::Overview, overview(&viewer, &figures, totals, &all[..10], &all[..20])),
-            (Tab::Services, services(&viewer, &figures, &list)),
+            (Tab::Services, services(&viewer, &figures, &results)),
         ] {
             let bytes = document(&viewer, &figures, tab, None, &parts, true).len();
             assert!(bytes < 64 << 10, "{tab:?} has {bytes} bytes");

@@ -15,7 +15,7 @@ pub const KEEP_ASSETS_KEY: &str = "keep-assets";
 pub struct RunConfig {
     /// At least one.
     pub registry: Vec<Endpoint>,
-    /// `registry` is not the default.
+    /// `registry` comes from a flag or a file, which the program does not see.
     pub names_registry: bool,
     pub credentials: Credentials,
     pub members_file: Option<PathBuf>,

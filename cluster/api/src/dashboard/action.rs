@@ -1,23 +1,36 @@
 //! Finds the object of an action, and checks that the viewer may see it.
 
 use kenger_cluster::state::{Command, State as Registry};
-use kenger_page::{Fields, Figures, Preview, Viewer};
+use kenger_cluster::{Callers, has_auto_rollouts};
+use kenger_manifest::route_name;
+use kenger_page::{Fields, Figures, NamespaceDetails, Preview, Viewer};
 use kenger_types::api::ResourceBatch;
 use kenger_types::policy::Policy;
-use kenger_types::resource::{Kind, ResourceKey};
+use kenger_types::resource::ResourceKey;
 use kenger_types::route::{Restrictions, Route};
-use kenger_types::{ConfigKey, ErrorCode, NamespaceName, Revision};
+use kenger_types::{ApiError, ConfigKey, ErrorCode, NamespaceName, Revision};
 
-use super::service::{find, service};
+use super::service::{Services, find};
 use crate::access::Caller;
+use crate::api::Api;
 use crate::error::HttpError;
-use crate::operations::{audit, openings, resource};
+use crate::operations::{audit, dry_run, openings, resource, rollout};
+
+/// Returns the direct callers of the namespace if the action starts a rollout, which they may judge.
+pub(super) async fn direct_callers(api: &Api, caller: &Caller, fields: &Fields) -> Vec<Callers> {
+    let starts = fields.get("do").is_some_and(|action| action == "start");
+    match fields.get("ns").and_then(|ns| ns.parse().ok()).filter(|ns| starts && caller.allows(ns)) {
+        Some(ns) => api.member().callers(&[ns]).await,
+        None => Vec::new(),
+    }
+}
 
 pub(super) fn preview(
     state: &Registry,
     caller: &Caller,
     viewer: &Viewer,
     figures: &Figures,
+    callers: &[Callers],
     fields: &Fields,
 ) -> Result<Preview, HttpError> {
     let field = |name: &str| fields.get(name).map_or("", String::as_str);
@@ -34,12 +47,11 @@ pub(super) fn preview(
             caller.check_config()?;
             let current = state.config_entry(name).filter(|_| caller.may_read_key(name)).map(|it| it.view());
             let may_edit = name.parse::<ConfigKey>().map_or(true, |key| caller.check_write_key(&key).is_ok());
-            kenger_page::config_action(&Viewer { may_edit, ..*viewer }, current.as_ref(), fields)
+            kenger_page::config_action(&Viewer { may_edit, ..viewer.clone() }, current.as_ref(), fields)
         }
         "route" | "delete-route" => {
             caller.check_unscoped()?;
-            let key = ResourceKey::of::<Route>(name)
-                .and_then(|key| Ok(ResourceKey { name: Route::canonical_name(&key.name)?, ..key }));
+            let key = route_name(name).and_then(|name| ResourceKey::of::<Route>(name.as_str()));
             let record = key.ok().and_then(|key| state.resource_record(&key));
             let current = record.map(|record| caller.route_secrets().view(record));
             kenger_page::resource_action(viewer, current.as_ref(), &has_namespace, &batch_loss, fields)
@@ -54,31 +66,50 @@ pub(super) fn preview(
                 field("revision").parse().map_err(|error| HttpError::invalid("revision", error))?;
             let entry = audit::find(state, caller, Revision(revision)).filter(|entry| entry.undoable);
             entry.and_then(|entry| {
-                let loss = loss_of(&Command::Undo { revision: Revision(revision) });
-                kenger_page::undo_action(&Viewer { may_edit: true, ..*viewer }, &entry, loss, fields)
+                let command = Command::Undo { revision: Revision(revision) };
+                let loss = loss_of(&command);
+                let rejection = dry_run(state, command).err().map(ApiError::from);
+                kenger_page::undo_action(
+                    &Viewer { may_edit: true, ..viewer.clone() },
+                    &entry,
+                    loss,
+                    rejection,
+                    fields,
+                )
             })
         }
-        _ => {
-            let name = namespace_name(field("ns"))?;
-            caller.check(&name)?;
-            let record = find(state, &name)?;
-            let nodes = state.nodes_of(record.id).map(|node| state.node_view(node));
-            let policy =
-                state.resource::<Policy>(name.as_str()).map(|policy| policy.value).unwrap_or_default();
-            let service = service(state, record, viewer.now);
-            kenger_page::namespace_action(
-                viewer,
-                figures,
-                &service,
-                &nodes.collect::<Vec<_>>(),
-                &policy,
-                fields,
-            )
-        }
+        _ => of_namespace(state, caller, viewer, figures, callers, fields)?,
     };
 
     let message = "this action is no longer possible: its object is gone, or the rollout has ended";
     preview.ok_or_else(|| HttpError::new(ErrorCode::PathNotFound, message))
+}
+
+fn of_namespace(
+    state: &Registry,
+    caller: &Caller,
+    viewer: &Viewer,
+    figures: &Figures,
+    callers: &[Callers],
+    fields: &Fields,
+) -> Result<Option<Preview>, HttpError> {
+    let name = namespace_name(fields.get("ns").map_or("", String::as_str))?;
+    caller.check(&name)?;
+    let record = find(state, &name)?;
+
+    let services = Services { state, caller, figures, now: viewer.now };
+    let details = NamespaceDetails {
+        nodes: services.nodes(record).filter(|node| !node.is_lost).collect(),
+        policy: state.resource::<Policy>(name.as_str()).map(|policy| policy.value).unwrap_or_default(),
+        standings: state.standings(record),
+        stable: state.stable_version(record, None).filter(|_| has_auto_rollouts(state, &name)),
+        rollout_rejection: &|request| {
+            rollout::check_start(state, caller, request.clone(), &figures.gateways, callers)
+                .err()
+                .map(ApiError::from)
+        },
+    };
+    Ok(kenger_page::namespace_action(viewer, figures, &services.service(record), &details, fields))
 }
 
 fn namespace_name(text: &str) -> Result<NamespaceName, HttpError> {

@@ -14,7 +14,7 @@ use axum::response::Response;
 use kenger_page::{Fields, OpenedAt, Preview, Viewer};
 use kenger_types::{ApiError, ErrorCode};
 
-use super::action::preview;
+use super::action::{direct_callers, preview};
 use super::cookie;
 use super::stream::PartStream;
 use super::view::{self, View};
@@ -78,7 +78,9 @@ pub(crate) async fn action(
 
     let viewer = viewer(&api, &caller, &head.headers);
     let figures = view::visible(&api, &caller, api.latest_figures.get().await);
-    let Preview { tab, title, part } = preview(&api.member().state(), &caller, &viewer, &figures, &fields)?;
+    let callers = direct_callers(&api, &caller, &fields).await;
+    let Preview { tab, title, part } =
+        preview(&api.member().state(), &caller, &viewer, &figures, &callers, &fields)?;
     Ok(document(HTML, kenger_page::document(&viewer, &figures, tab, Some(&title), &[part], false)))
 }
 
@@ -116,7 +118,7 @@ fn viewer(api: &Api, caller: &Caller, headers: &HeaderMap) -> Viewer {
         may_edit: caller.is_admin(),
         may_read_config: caller.check_config().is_ok(),
         is_cluster_admin: caller.is_cluster_admin(),
-        has_token: caller.token_hash().is_some(),
+        token_name: caller.token_hash().map(|_| caller.name().to_owned()),
         is_passed_on: headers.contains_key(VIA),
         opened_at: OpenedAt::of(host, own.as_ref().map(|own| own.api.as_str())),
         now: api.member().wall_clock(),

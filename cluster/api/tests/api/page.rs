@@ -164,7 +164,8 @@ async fn a_token_shows_its_own_namespaces_and_offers_only_what_it_allows() {
         assert!(all.contains("secret") && !own.contains("secret"), "{path}: {own}");
     }
     assert!(!overview.text.contains("/ui/tokens") && !overview.text.contains("/ui/config"));
-    assert_eq!(reader("/ui/history?q=secret").await.status, 403);
+    let searched = reader("/ui/history?q=secret").await.text;
+    assert!(searched.contains("No change matches") && !searched.contains("entry-"), "{searched}");
     assert_eq!(reader("/ui/ns/secret").await.status, 403);
     let own = reader("/ui/ns/web").await.text;
     assert!(!own.contains("/ui/action") && page(&server, "/ui/ns/web").await.text.contains("/ui/action"));
@@ -182,7 +183,7 @@ async fn the_request_of_each_action_is_valid_and_its_command_names_the_same_valu
     let checks: [Check; 9] = [
         ("do=weight&node=h:1&weight=300", "node weight web h:1 300", "/weight", json!(300)),
         ("do=drain&node=h:2", "node drain web h:2", "/node/draining_weight", json!(100)),
-        ("do=drain&node=h:2", "node drain web h:2 --undo", "/node/weight", json!(100)),
+        ("do=end-drain&node=h:2", "node drain web h:2 --undo", "/node/weight", json!(100)),
         (
             "do=split&share.v1=90&share.v2=10",
             "split set web v1=90% v2=10%",
@@ -214,8 +215,8 @@ async fn the_request_of_each_action_is_valid_and_its_command_names_the_same_valu
             assert!(refreshed.contains("already ended") && !refreshed.contains("/ui/api"), "{refreshed}");
         }
     }
-    let start = page(&server, "/ui/action?ns=web&do=start&to=v3&steps=10,100").await.text;
-    assert!(start.contains("rollout start web --from=v1 --to=v3 --steps=10,100</code>"), "{start}");
+    let start = page(&server, "/ui/action?ns=web&do=start&to=v3&steps=10,100&manual=yes").await.text;
+    assert!(start.contains("rollout start web --from=v1 --to=v3 --steps=10,100 --manual</code>"), "{start}");
     // The version that lost is held, and the others share the rest by their weights.
     let split = page(&server, "/ui/action?ns=web&do=split").await.text;
     assert!(split.contains("split set web '*=100%' v2=0%</code>"), "{split}");
