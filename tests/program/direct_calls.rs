@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kenger_sdk::{Client, Discovery};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::support::{Cluster, TOKEN, eventually};
 
@@ -32,6 +32,13 @@ async fn release(cluster: &Cluster, view: &Discovery, status_of: fn(&str) -> Opt
     last().await
 }
 
+async fn start_dialog(cluster: &Cluster) -> String {
+    let url = format!("http://{}/ui/preview", cluster.api_address(1));
+    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let fields = json!({"do": "start", "ns": "web", "to": "v2"}).to_string();
+    http.post(url).bearer_auth(TOKEN).body(fields).send().await.unwrap().text().await.unwrap()
+}
+
 #[tokio::test]
 async fn a_failing_version_is_rolled_back_and_a_good_one_is_released() {
     let cluster = Cluster::start(3).await;
@@ -46,9 +53,12 @@ async fn a_failing_version_is_rolled_back_and_a_good_one_is_released() {
     watch.next().await;
     let (code, _, error) = cluster.ctl("rollout start web --to v2").await;
     assert!(code == 73 && error.contains("no gateway reports"), "a watch is no view: {error}");
+    assert!(start_dialog(&cluster).await.contains("no gateway reports"));
 
     let view = client.discover("web".parse().unwrap()).unwrap();
     view.ready().await.unwrap();
+    eventually("the dashboard offers it", async || !start_dialog(&cluster).await.contains("no gateway"))
+        .await;
     let failed = release(&cluster, &view, |version| (version == "v1").then_some(200)).await;
     let reason = failed["reason"].as_str().unwrap();
     assert!(failed["state"] == "rolled_back" && reason.contains("POST (direct calls)"), "{failed}");

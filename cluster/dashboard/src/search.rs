@@ -63,7 +63,7 @@ impl Search {
         &self.text
     }
 
-    /// Returns true if it has a text or a filter.
+    /// Returns true if it has words or a filter.
     pub fn is_active(&self) -> bool {
         !self.text.is_empty() || self.health.is_some()
     }
@@ -79,7 +79,7 @@ impl Search {
         self.finds(name) || self.as_route.as_ref().is_some_and(is_route) || self.finds(&idn::to_unicode(name))
     }
 
-    /// Finds a text of the page in either language, so that colleagues can share a link.
+    /// Finds a label of the page in either language, so that colleagues can share a link.
     pub(crate) fn finds_words<T: AsRef<str>>(&self, words: impl Fn(Language) -> T) -> bool {
         [Language::English, Language::Chinese]
             .into_iter()

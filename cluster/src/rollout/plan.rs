@@ -19,7 +19,7 @@ pub struct RolloutPlan<'a> {
     request: RolloutRequest,
     services: Vec<Replacement>,
     is_rollback: bool,
-    /// Somebody has asked for checks. The default check of automatic rollouts is no reason to insist on a gateway.
+    /// The request or the policy asks for checks. The default check of automatic rollouts is no reason to insist on a gateway.
     wants_checks: bool,
 }
 

@@ -1,5 +1,5 @@
 //! Reads routes and policies as people write them: fields in TOML, and host names in any script. `kengerctl apply` and the
-//! dashboard's editors share it, so that a text means the same in both.
+//! dashboard's editors share it, so that a file means the same in both.
 
 pub mod idn;
 

@@ -14,7 +14,7 @@ _awaited: dict[threading.Thread, tuple[int, Callable[[], None]]] = {}
 
 
 def await_at_exit(thread: threading.Thread, stop: Callable[[], None]) -> None:
-    """`thread` has started, and calls `forget` when it ends by itself."""
+    """`thread` has started, and calls `forget` when it ends."""
     _awaited[thread] = os.getpid(), stop
 
 

@@ -9,7 +9,7 @@ use crate::http::Server;
 use crate::parts::discovery::grpc_address;
 use crate::parts::discovery::nacos::BlockingClient;
 
-/// The name, the path, and a text that the response must have.
+/// The name, the path, and a string that the response must have.
 type Read = (&'static str, &'static str, &'static str);
 
 const READS: &[Read] = &[
