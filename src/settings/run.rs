@@ -124,7 +124,7 @@ impl Program for Run {
         let metadata = metadata(r, meta, version);
         Some(RunConfig {
             registry,
-            names_registry: matches!(r.source("registry"), Source::File | Source::Flag),
+            is_registry_inherited: r.source("registry") == Source::Environment,
             credentials,
             members_file,
             namespace: namespace?,

@@ -15,8 +15,8 @@ pub const KEEP_ASSETS_KEY: &str = "keep-assets";
 pub struct RunConfig {
     /// At least one.
     pub registry: Vec<Endpoint>,
-    /// `registry` comes from a flag or a file, which the program does not see.
-    pub names_registry: bool,
+    /// `registry` comes from `KENGER_ENDPOINTS`, which the program sees too.
+    pub is_registry_inherited: bool,
     pub credentials: Credentials,
     pub members_file: Option<PathBuf>,
     pub namespace: NamespaceName,

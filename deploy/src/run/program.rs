@@ -72,10 +72,9 @@ impl Program {
         }
         hand_over_trust(&mut command, &config.credentials)?;
         // Otherwise, `kengerctl config exec` could give the program the configuration of another cluster.
-        if config.names_registry {
-            let endpoints = Vec::from_iter(config.registry.iter().map(ToString::to_string));
-            set_variable(&mut command, variable::RUN_REGISTRY, Some(endpoints.join(",").into()))?;
-        }
+        let endpoints = Vec::from_iter(config.registry.iter().map(ToString::to_string)).join(",");
+        let endpoints = (!config.is_registry_inherited).then(|| endpoints.into());
+        set_variable(&mut command, variable::RUN_REGISTRY, endpoints)?;
         if let Some(port) = port.filter(|port| port.is_chosen()) {
             set_variable(&mut command, "PORT", Some(port.number.to_string().into()))?;
         }

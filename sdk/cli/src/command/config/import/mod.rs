@@ -171,7 +171,7 @@ async fn write(
         let result = client.write_config(batch).await.inspect_err(|_| {
             if done > 0 {
                 output.remark(&format!(
-                    "stopped after {done} of {total} batches; repeat the command to continue"
+                    "stopped after {done} of {total} batches, which stay; once the cause is gone, repeat the command for the rest"
                 ));
             }
         })?;
