@@ -266,6 +266,32 @@ view.session().post("/").raise_for_status()
     eventually(site.counts, (1, 1, 0))
 
 
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
+def test_forked_jobs_block_a_rollout_until_they_flush(site, monkeypatch):
+    monkeypatch.setattr("kengerkit._exit.EXIT_TIMEOUT", LIMIT)
+    site.serve()
+    site.serve("v2")
+    view = site.view()
+    session = view.wait().session()
+    site.start_rollout(view, "--step-time", "1s")
+
+    def run_job(finish):
+        if (pid := os.fork()) == 0:
+            try:
+                session.get("/")
+                finish()
+            finally:
+                os._exit(0)
+        os.waitpid(pid, 0)
+
+    for _ in range(3):
+        run_job(view.flush)
+    eventually(site.counts, (3, 0, 0))
+    run_job(lambda: eventually(site.counts, (4, 0, 0)))
+    wait_until("the reason names the remedy", lambda: "flush()" in site.status()["rollouts"][0]["reason"])
+    assert site.status()["rollouts"][0]["state"] == "blocked"
+
+
 def test_reports_are_rare_and_have_nothing_of_a_request(site, monkeypatch):
     site.serve()
     site.serve("v2")

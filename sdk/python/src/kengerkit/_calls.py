@@ -15,7 +15,7 @@ from . import _exit, _handover
 from ._balancer import Node
 from ._failures import is_rejection
 from ._feed import Json
-from ._forks import new_thread, note_new_view
+from ._forks import new_thread, note_new_view, uptime
 from .http import HttpClient
 
 log = logging.getLogger("kengerkit")
@@ -47,6 +47,12 @@ class _Group(NamedTuple):
     status: Optional[int] = None
     latency: int = 0
     rerouted: bool = False
+
+
+class ViewState(NamedTuple):
+    is_open: bool
+    #: It still shows the reporter's rollout as active.
+    has_rollout: bool
 
 
 class Call:
@@ -104,26 +110,28 @@ _reporters: dict[tuple[int, Optional[str], str, int], "Reporter"] = {}
 class Reporter:
     """The calls of this process in one rollout. Callers take no lock: they only add to and remove from containers."""
 
-    def __init__(self, http: HttpClient, namespace: str, rollout_id: int, is_followed: Callable[[], bool]) -> None:
-        #: Returns whether the view of the latest call is open, and still shows this rollout as active.
-        self.is_followed = is_followed
+    def __init__(self, http: HttpClient, namespace: str, rollout_id: int, look: Callable[[], ViewState]) -> None:
+        #: Asks the view of the latest call.
+        self.look = look
         self._http = http
         self._namespace = namespace
         self._rollout_id = rollout_id
         self._pid = os.getpid()
         self._in_flight: dict[Call, tuple[_Group, float]] = {}
         self._ended: deque[_Group] = deque(maxlen=ENDED_MAX)
-        #: A process often exits because a call has failed, so its last report matters most.
-        self._is_exiting = threading.Event()
+        self._is_exiting = False
+        #: Each is set when its last report has been sent.
+        self._flushes: deque[threading.Event] = deque()
+        self._is_urgent = threading.Event()
 
     @classmethod
     def of(
-        cls, http: HttpClient, namespace: str, rollout_id: int, is_followed: Callable[[], bool]
+        cls, http: HttpClient, namespace: str, rollout_id: int, look: Callable[[], ViewState]
     ) -> Optional["Reporter"]:
         """Returns the running reporter, or starts it. None if this process cannot run a thread."""
         key = os.getpid(), http._secret, namespace, rollout_id
         if known := _reporters.get(key):
-            known.is_followed = is_followed
+            known.look = look
             return known
         if _handover.forbids_threads():
             return None
@@ -135,14 +143,28 @@ class Reporter:
                 del _reporters[key]
                 _exit.forget(thread)
 
-        reporter = cls(http, namespace, rollout_id, is_followed)
+        reporter = cls(http, namespace, rollout_id, look)
         if (first := _reporters.setdefault(key, reporter)) is reporter:
             thread = new_thread("kengerkit-calls", run)
             # The interpreter may be exiting, or at its limit of threads.
             with contextlib.suppress(RuntimeError):
                 thread.start()
-                _exit.await_at_exit(thread, reporter._is_exiting.set)
+                _exit.await_at_exit(thread, reporter._stop)
         return first
+
+    @staticmethod
+    def flush(http: HttpClient, namespace: str) -> None:
+        for key, reporter in _reporters.copy().items():
+            if key[:3] == (os.getpid(), http._secret, namespace):
+                is_sent = threading.Event()
+                reporter._flushes.append(is_sent)
+                reporter._is_urgent.set()
+                is_sent.wait(_exit.EXIT_TIMEOUT)
+
+    def _stop(self) -> None:
+        """A process often exits because a call has failed, so its last report matters most."""
+        self._is_exiting = True
+        self._is_urgent.set()
 
     def begin(self, call: Call, step: int, version: str, method: str) -> None:
         self._in_flight[call] = _Group(step, version, method), time.monotonic()
@@ -157,21 +179,30 @@ class Reporter:
         report: Json = {"ns": self._namespace, "rollout": self._rollout_id, "process": process}
         sequence = itertools.count(1)
         paused_for = 0.0
-        self._is_exiting.wait(FIRST_REPORT_AFTER)
+        self._is_urgent.wait(FIRST_REPORT_AFTER)
 
         # A pooled socket may belong to another thread's event loop. A new one needs a handshake, as a new view does.
         self._http = self._http._with_own_connections()
         note_new_view()
         # A greenlet survives a fork.
         while os.getpid() == self._pid:
-            is_last = self._is_exiting.is_set() or not self.is_followed()
+            self._is_urgent.clear()
+            flushes = [self._flushes.popleft() for _ in range(len(self._flushes))]
+            view = self.look()
+            is_ending = self._is_exiting or not view.is_open
+            is_last = is_ending or bool(flushes)
+
             calls = self._take()
-            if calls and paused_for <= 0:
-                paused_for = self._send({**report, "seq": next(sequence), "calls": calls})
-            if is_last:
+            if view.has_rollout and (calls or is_last) and paused_for <= 0:
+                details = {"seq": next(sequence), "uptime": max(int(uptime()), 0), "last": is_last, "calls": calls}
+                paused_for = self._send(report | details)
+            for is_sent in flushes:
+                is_sent.set()
+
+            if is_ending or not view.has_rollout:
                 self._http.session.close()
                 return
-            self._is_exiting.wait(REPORT_INTERVAL)
+            self._is_urgent.wait(REPORT_INTERVAL)
             paused_for -= REPORT_INTERVAL
 
     def _take(self) -> list[Json]:

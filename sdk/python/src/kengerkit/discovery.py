@@ -9,7 +9,7 @@ import requests
 
 from ._balancer import Balancer, Node, parse_node
 from ._cache import Cache
-from ._calls import Call, Reporter
+from ._calls import Call, Reporter, ViewState
 from ._direct import DirectSession
 from ._feed import Feed, Json
 from ._replica import Replica
@@ -103,6 +103,13 @@ class Discovery(Watch[_View, list[Node]]):
         self._note_use("calls")
         return session
 
+    def flush(self) -> None:
+        """Reports the latest calls now, and waits at most a second. Outside of a rollout, it does nothing.
+
+        A process that ends with `os._exit`, such as a job of RQ or `multiprocessing`, must call it before.
+        """
+        Reporter.flush(self._http, self.namespace)
+
     def _begin_attempt(self, method: str, failed: list[Node]) -> Call:
         """Counts no retry. It avoids some nodes, so a caller that reaches none would blame the smaller version."""
         view = self._read_for_pick()
@@ -114,8 +121,8 @@ class Discovery(Watch[_View, list[Node]]):
         if not (rollout and version):
             return None
 
-        is_followed = partial(_follows, self._replica, rollout["id"])
-        if reporter := Reporter.of(self._http, self.namespace, rollout["id"], is_followed):
+        look = partial(_look, self._replica, rollout["id"])
+        if reporter := Reporter.of(self._http, self.namespace, rollout["id"], look):
             reporter.begin(call, rollout["step"], version, method)
         return reporter
 
@@ -153,10 +160,10 @@ def _active_rollout(view: _View) -> Optional[Json]:
     return rollout if rollout and rollout["state"] not in ENDED_ROLLOUTS else None
 
 
-def _follows(replica: Replica[_View], rollout_id: int) -> bool:
+def _look(replica: Replica[_View], rollout_id: int) -> ViewState:
     view = replica.known_state()
-    rollout = _active_rollout(view) if view and not replica.is_closed else None
-    return rollout is not None and rollout["id"] == rollout_id
+    rollout = _active_rollout(view) if view else None
+    return ViewState(is_open=not replica.is_closed, has_rollout=rollout is not None and rollout["id"] == rollout_id)
 
 
 def _apply(view: Optional[_View], event: Json) -> _View:

@@ -58,6 +58,7 @@ pub(super) struct CallCounter {
     client: Client,
     ns: NamespaceName,
     process: ProcessId,
+    created: Instant,
     /// That of the last report. Locked while one is sent, so that none overtakes another.
     seq: tokio::sync::Mutex<u64>,
     calls: Mutex<Calls>,
@@ -77,7 +78,15 @@ struct Calls {
 impl CallCounter {
     pub(super) fn new(client: Client, ns: NamespaceName) -> Self {
         let process = ProcessId(fastrand::u128(..));
-        Self { client, ns, process, seq: 0.into(), calls: Mutex::default(), begun: Notify::new() }
+        Self {
+            client,
+            ns,
+            process,
+            created: Instant::now(),
+            seq: 0.into(),
+            calls: Mutex::default(),
+            begun: Notify::new(),
+        }
     }
 
     /// `rollout` is the namespace's active one.
@@ -125,19 +134,32 @@ impl CallCounter {
         loop {
             self.begun.notified().await;
             sleep(FIRST_REPORT_AFTER).await;
-            while let Some(pause) = self.report(&active_rollout).await {
+            while let Some(pause) = self.report(&active_rollout, false).await {
                 sleep(pause).await;
             }
         }
     }
 
     /// Returns the time until the next report, or `None` if there was nothing to report.
-    pub(super) async fn report(&self, active_rollout: impl Fn() -> Option<Revision>) -> Option<Duration> {
+    pub(super) async fn report(
+        &self,
+        active_rollout: impl Fn() -> Option<Revision>,
+        last: bool,
+    ) -> Option<Duration> {
         let mut seq = self.seq.lock().await;
-        let (rollout, calls) = self.take(active_rollout)?;
+        let (rollout, calls) = self.take(active_rollout).filter(|(_, calls)| last || !calls.is_empty())?;
         *seq += 1;
 
-        let report = CallReport { ns: self.ns.clone(), rollout, process: self.process, seq: *seq, calls };
+        let uptime = self.created.elapsed().as_secs() as u32;
+        let report = CallReport {
+            ns: self.ns.clone(),
+            rollout,
+            process: self.process,
+            seq: *seq,
+            uptime,
+            last,
+            calls,
+        };
         Some(match timeout(REPORT_TIMEOUT, self.client.report_calls(&report)).await {
             Ok(Err(error)) if !error.is_retryable() => {
                 tracing::warn!(namespace = %self.ns, %error, "the rollout does not learn the outcomes of calls");
@@ -147,10 +169,12 @@ impl CallCounter {
         })
     }
 
-    /// Returns the contents of the next report, if it has any.
+    /// Returns the contents of the next report, if calls were made in the active rollout.
     fn take(&self, active_rollout: impl Fn() -> Option<Revision>) -> Option<(Revision, Vec<CallGroup>)> {
         let mut calls = self.calls.lock();
-        calls.follow(active_rollout());
+        if calls.rollout != active_rollout() {
+            calls.follow(None);
+        }
 
         let mut groups = std::mem::take(&mut calls.ended);
         for (call, began) in calls.in_flight.values() {
@@ -160,7 +184,7 @@ impl CallCounter {
         }
         let groups = groups.into_iter().map(|(call, count)| CallGroup { count, ..call });
         let groups = Vec::from_iter(groups.take(CallReport::GROUPS_MAX));
-        calls.rollout.filter(|_| !groups.is_empty()).map(|rollout| (rollout, groups))
+        calls.rollout.map(|rollout| (rollout, groups))
     }
 }
 

@@ -148,9 +148,9 @@ impl Discovery {
     }
 
     /// Reports the latest calls now, and takes at most a second. A program that exits without this loses its last second of calls,
-    /// often with the failure that ended it.
+    /// often with the failure that ended it. If many do, the rollout is blocked.
     pub async fn flush(&self) {
-        let report = self.calls.report(|| Some(self.view()?.active_rollout()?.id));
+        let report = self.calls.report(|| Some(self.view()?.active_rollout()?.id), true);
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, report).await;
     }
 

@@ -117,7 +117,7 @@ impl Pace<'_> {
                 hold(self.is_overdue() && !is_on_course, &reason)
             }
             Lack::Pages(_) => hold(self.is_overdue() && self.up_seconds > OVERTIME_MAX_SECONDS, &reason),
-            Lack::Service | Lack::Outcomes => hold(self.is_due(), &reason),
+            Lack::Service | Lack::Outcomes | Lack::LastCalls => hold(self.is_due(), &reason),
             _ => hold(self.is_overdue(), &reason),
         };
         (finding, detail)
@@ -178,7 +178,7 @@ impl Pace<'_> {
             Some(Lack::Successes { counted, needed }) if age >= GRACE_SECONDS => {
                 (needed * u64::from(age)).checked_div(counted)?.try_into().ok()?
             }
-            Some(Lack::Outcomes) => return None,
+            Some(Lack::Outcomes | Lack::LastCalls) => return None,
             Some(_) => begun.last().map_or(Some(0), |step| step.seconds)?,
             None => 0,
         };

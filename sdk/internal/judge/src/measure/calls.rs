@@ -31,7 +31,11 @@ pub struct CallLedger {
     step: u8,
     /// The number of looks in that step.
     seconds: u32,
+    /// The same in the rollout.
+    age: u32,
     ended: Sums,
+    /// The forgotten processes that owed a report.
+    vanished: u64,
     processes: BTreeMap<ProcessId, Process>,
     startup: Startup,
 }
@@ -53,6 +57,9 @@ struct Process {
     seq: u64,
     /// The number of looks since its last report.
     silence: u32,
+    /// It began during the rollout, and has not sent its last report. Older processes can lose their last calls only once, but
+    /// a worker that forks for each job can lose the same part of every job.
+    owes_report: bool,
     in_flight: Vec<CallGroup>,
 }
 
@@ -69,7 +76,9 @@ impl CallLedger {
             rollout: rollout.id,
             step: rollout.step,
             seconds: 0,
+            age: 0,
             ended: Sums::default(),
+            vanished: 0,
             processes: BTreeMap::new(),
             startup: Startup::default(),
         }
@@ -103,13 +112,19 @@ impl CallLedger {
                 None => in_flight.push(*group),
             }
         }
-        self.processes.insert(report.process, Process { seq: report.seq, silence: 0, in_flight });
+
+        let is_young = report.uptime <= self.age;
+        let process =
+            Process { seq: report.seq, silence: 0, owes_report: is_young && !report.last, in_flight };
+        let has_returned = self.processes.insert(report.process, process).is_none() && report.seq > 1;
+        self.vanished = self.vanished.saturating_sub((is_young && has_returned).into());
     }
 
     /// Adds all calls so far to the reports of gateways. Must be called once a second.
     pub fn look(&mut self, rollout: &Rollout, canary: &[OnlineNode], reports: &mut StepReports) {
         let is_same_step = std::mem::replace(&mut self.step, rollout.step) == rollout.step;
         self.seconds = if is_same_step { self.seconds.saturating_add(1) } else { 1 };
+        self.age = self.age.saturating_add(1);
         self.age_processes();
         self.startup.look(rollout, canary).iter().for_each(|group| self.ended.add(group));
 
@@ -120,6 +135,8 @@ impl CallLedger {
         report.cohorts.extend(sums.cohort(self.step));
         report.paths = sums.methods.into_values().collect();
         reports.calls = Some(report);
+        let silent = self.processes.values().filter(|it| it.owes_report && it.silence > SILENT_SECONDS);
+        reports.vanished_callers = self.vanished + silent.count() as u64;
         reports.is_canary_starting = self.startup.has_excused;
     }
 
@@ -135,7 +152,10 @@ impl CallLedger {
                     self.ended.add(&CallGroup { outcome: Some(outcome), ..group });
                 }
             }
-            process.silence <= REMEMBERED_SECONDS
+
+            let is_remembered = process.silence <= REMEMBERED_SECONDS;
+            self.vanished += u64::from(process.owes_report && !is_remembered);
+            is_remembered
         });
     }
 }

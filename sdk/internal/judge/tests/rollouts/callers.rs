@@ -78,8 +78,15 @@ impl Traffic for Callers {
 
             process.seq += 1;
             let ns = "web".parse().unwrap();
-            let report =
-                CallReport { ns, rollout: rollout.id, process: process.id, seq: process.seq, calls: groups };
+            let report = CallReport {
+                ns,
+                rollout: rollout.id,
+                process: process.id,
+                seq: process.seq,
+                uptime: *now,
+                last: false,
+                calls: groups,
+            };
             let deliveries = if random.f64() < 2.0 * workload.unreliability { 2 * random.u8(..2) } else { 1 };
             (0..deliveries).for_each(|_| calls.as_mut().unwrap().record(rollout, &report));
         }
@@ -220,6 +227,23 @@ fn a_new_node_has_time_to_listen() {
 }
 
 #[test]
+fn jobs_that_end_without_a_last_report_finish_no_rollout() {
+    for (uptime, last, expected) in [(0, false, Blocked), (0, true, Done), (2 * HOUR, false, Done)] {
+        let mut world = world(10, 1, Service::Fast, Defect::None, 1);
+        world.rollout.steps = "25,100".parse().unwrap();
+        for job in 1..900 {
+            let process = ProcessId(job);
+            let report =
+                CallReport { process, uptime, last, calls: Vec::new(), ..hanging_report(&world, 1, 0) };
+            world.calls.as_mut().unwrap().record(&world.rollout, &report);
+            world.run(1);
+        }
+        assert_eq!(world.rollout.state, expected, "{world}");
+        assert_eq!(world.rollout.reason.contains("flush()"), expected == Blocked, "{world}");
+    }
+}
+
+#[test]
 fn quiet_ok_releases_nothing_whose_health_nobody_checks() {
     let mut world = world(0, 1, Service::Fast, Defect::None, 1);
     world.rollout.settings.quiet_ok = true;
@@ -263,6 +287,8 @@ fn hanging_report(world: &World<Callers>, seq: u64, seconds: u64) -> CallReport 
         rollout: world.rollout.id,
         process: ProcessId(seconds.into()),
         seq,
+        uptime: 0,
+        last: false,
         calls,
     }
 }

@@ -44,9 +44,8 @@ reasons! {
         "{paths} 将无需密码即可访问，{others} 将不受允许列表限制";
     no_gateway(ns: Text)
         "no gateway reports metrics for {ns}, so a failure would go unnoticed; start a gateway for {ns}, see \
-         `kengerctl gateway list`, call it with the SDK's `session()` or `call()`, or start a manual rollout (`--manual`)",
+         `kengerctl gateway list`, or start a manual rollout (`--manual`)",
         "没有网关上报 {ns} 的指标，故障将无法被发现；请为 {ns} 启动网关（见 `kengerctl gateway list`），\
-         或改用 SDK 的 `session()` 或 `call()` 调用它，\
          或改用手动发布（`--manual`）";
     no_gateway_for_checks(ns: Text)
         "synthetic checks need a gateway of release 0.4 or later, but none reports for {ns}; upgrade or start one, or \

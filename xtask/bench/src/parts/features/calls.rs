@@ -58,7 +58,7 @@ fn report(member: SocketAddr, rollout: &Value, processes: usize) -> Result<(), B
             }
 
             let id = ProcessId(process as u128);
-            let body = json!({"ns": "web", "rollout": rollout, "process": id, "seq": seq, "calls": calls});
+            let body = json!({"ns": "web", "rollout": rollout, "process": id, "seq": seq, "uptime": 3600, "calls": calls});
             post(&mut connections[process], member, &body.to_string())?;
         }
     }
