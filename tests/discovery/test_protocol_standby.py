@@ -118,7 +118,7 @@ def test_requests_that_a_crashed_version_refuses_are_not_retried_on_a_version_fo
 
 def test_waiting_requests_wait_for_the_version_with_the_share(site: Site) -> None:
     site.cluster.ctl("split", "set", "web", "v1", "v2=0%", *RULE)
-    site.cluster.ctl("policy", "set", "web", "--hold-timeout", "2m", "--wait")
+    site.cluster.ctl("policy", "set", "web", "--hold-timeout", "2m")
     site.start("v2")
     eventually(lambda: site.post(TESTER), "v2")
     site.stop("v1")

@@ -114,7 +114,8 @@ def test_a_batch_of_the_configuration_of_8_mb_is_rejected_cheaply(member, keys, 
 def test_stalled_readers_hold_bounded_memory_and_lock_nobody_out(member):
     metadata = {f"k{number}": "x" * 500 for number in range(14)}
     for port in range(1, 1_001):
-        member.call("upstream/node/register", {"ns": "a", "host": "127.0.0.1", "port": port, "metadata": metadata})
+        node = {"ns": "a", "host": "127.0.0.1", "port": port, "metadata": metadata, "ttl_seconds": 600}
+        member.call("upstream/node/register", node)
     path = "/v1/health/service/a"
     response_bytes = len(fetch(member.api, path))
     before = member.memory("VmRSS")
