@@ -257,7 +257,7 @@ def test_a_process_reports_the_failure_that_ends_it(site):
     site.start_rollout(site.view(), "--manual")
     script = f"""
 import kengerkit
-kengerkit._exit.EXIT_TIMEOUT = kengerkit._calls.FIRST_REPORT_AFTER = {LIMIT}
+kengerkit._exit.EXIT_TIMEOUT = kengerkit._calls.REPORT_INTERVAL = {LIMIT}
 view = kengerkit.KengerClient({site.cluster.urls!r}, {TOKEN!r}, {LIMIT}).discover({site.ns!r})
 view.session().post("/").raise_for_status()
 """
@@ -309,6 +309,24 @@ def test_reports_are_rare_and_have_nothing_of_a_request(site, monkeypatch):
 
     assert all(later[0] - earlier[0] >= 1 for earlier, later in zip(reports, reports[1:]))
     assert "secret" not in repr(reports)
+
+
+def test_an_idle_process_shows_that_it_lives(site, monkeypatch):
+    site.serve()
+    site.serve("v2")
+    view = site.view()
+    site.start_rollout(view, "--manual")
+    reports = []
+
+    def post(_self, _path, report, **_):
+        if report["ns"] == site.ns:
+            reports.append(report)
+
+    monkeypatch.setattr("kengerkit.http.HttpClient.post", post)
+    view.session().get("/")
+    wait_until("a later report is empty", lambda: any(not report["calls"] for report in reports[1:]))
+    view.flush()
+    eventually(lambda: [report["last"] for report in reports[-2:]], [False, True])
 
 
 def test_a_call_never_waits_for_a_state():

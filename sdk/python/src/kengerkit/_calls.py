@@ -4,6 +4,7 @@ import bisect
 import contextlib
 import itertools
 import logging
+import math
 import os
 import threading
 import time
@@ -28,9 +29,9 @@ LATENCY_BOUNDS = [0.008 * 2 ** (index / 2) for index in range(30)]
 GROUPS_MAX = 256
 #: Maximum number of calls that wait for a report. The oldest are dropped.
 ENDED_MAX = 100_000
-#: Seconds until the first report. It comes early, because the process may not live long.
-FIRST_REPORT_AFTER = 0.1
 REPORT_INTERVAL = 1.0
+#: Seconds between the reports of an idle process. The leader takes 8 seconds of silence for its end.
+IDLE_INTERVAL = 3.0
 #: Seconds that all members get together. That outlasts an election.
 REPORT_TIMEOUT = 5.0
 #: Seconds without reports after a rejection, which usually means that the token may not report.
@@ -179,7 +180,8 @@ class Reporter:
         report: Json = {"ns": self._namespace, "rollout": self._rollout_id, "process": process}
         sequence = itertools.count(1)
         paused_for = 0.0
-        self._is_urgent.wait(FIRST_REPORT_AFTER)
+        # The first report does not wait for an outcome, because the process may not live long.
+        due_at = 0.0
 
         # A pooled socket may belong to another thread's event loop. A new one needs a handshake, as a new view does.
         self._http = self._http._with_own_connections()
@@ -193,7 +195,9 @@ class Reporter:
             is_last = is_ending or bool(flushes)
 
             calls = self._take()
-            if view.has_rollout and (calls or is_last) and paused_for <= 0:
+            is_due = calls or is_last or time.monotonic() >= due_at
+            if view.has_rollout and is_due and paused_for <= 0:
+                due_at = math.inf if is_last else time.monotonic() + IDLE_INTERVAL
                 details = {"seq": next(sequence), "uptime": max(int(uptime()), 0), "last": is_last, "calls": calls}
                 paused_for = self._send(report | details)
             for is_sent in flushes:

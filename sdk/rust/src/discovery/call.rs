@@ -15,9 +15,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::Client;
 
-/// The first report comes early, because the process may not live long.
-const FIRST_REPORT_AFTER: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// Between the reports of an idle process. The leader takes 8 seconds of silence for its end.
+const IDLE_INTERVAL: Duration = Duration::from_secs(3);
 /// Outlasts an election.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a rejection, which usually means that the token may not report.
@@ -59,10 +59,17 @@ pub(super) struct CallCounter {
     ns: NamespaceName,
     process: ProcessId,
     created: Instant,
-    /// That of the last report. Locked while one is sent, so that none overtakes another.
-    seq: tokio::sync::Mutex<u64>,
+    /// Locked while a report is sent, so that none overtakes another.
+    sent: tokio::sync::Mutex<Sent>,
     calls: Mutex<Calls>,
     begun: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Sent {
+    seq: u64,
+    /// When the next report is due even without calls. `None` after a last one.
+    due: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -83,7 +90,7 @@ impl CallCounter {
             ns,
             process,
             created: Instant::now(),
-            seq: 0.into(),
+            sent: Default::default(),
             calls: Mutex::default(),
             begun: Notify::new(),
         }
@@ -129,33 +136,35 @@ impl CallCounter {
         }
     }
 
-    /// Sleeps while there are no calls. `active_rollout` reads the view.
+    /// Sleeps until the first call of a rollout. `active_rollout` reads the view.
     pub(super) async fn keep_reporting(&self, active_rollout: impl Fn() -> Option<Revision>) -> Infallible {
         loop {
             self.begun.notified().await;
-            sleep(FIRST_REPORT_AFTER).await;
             while let Some(pause) = self.report(&active_rollout, false).await {
                 sleep(pause).await;
             }
         }
     }
 
-    /// Returns the time until the next report, or `None` if there was nothing to report.
+    /// Returns the time until the next report, or `None` if that waits for a call.
     pub(super) async fn report(
         &self,
         active_rollout: impl Fn() -> Option<Revision>,
         last: bool,
     ) -> Option<Duration> {
-        let mut seq = self.seq.lock().await;
-        let (rollout, calls) = self.take(active_rollout).filter(|(_, calls)| last || !calls.is_empty())?;
-        *seq += 1;
+        let mut sent = self.sent.lock().await;
+        let (rollout, calls) = self.take(active_rollout)?;
+        if calls.is_empty() && !last && Instant::now() < sent.due? {
+            return Some(REPORT_INTERVAL);
+        }
+        *sent = Sent { seq: sent.seq + 1, due: (!last).then(|| Instant::now() + IDLE_INTERVAL) };
 
         let uptime = self.created.elapsed().as_secs() as u32;
         let report = CallReport {
             ns: self.ns.clone(),
             rollout,
             process: self.process,
-            seq: *seq,
+            seq: sent.seq,
             uptime,
             last,
             calls,

@@ -19,7 +19,7 @@ use crate::{Arm, DEAD_SECONDS, add_example};
 pub(crate) const CALLERS: ProcessId = ProcessId(u128::MAX);
 /// The reports of further processes are dropped.
 const PROCESSES_MAX: usize = 20_000;
-/// A process with calls in flight reports each second, except during an election. After this time, it has probably ended.
+/// A process reports every few seconds, except during an election. After this time, it has probably ended.
 const SILENT_SECONDS: u32 = 8;
 /// A process is remembered for this long after its last report, so that a retry counts once.
 const REMEMBERED_SECONDS: u32 = 30;
@@ -106,7 +106,7 @@ impl CallLedger {
         for group in report.calls.iter().filter(|group| group.step <= rollout.step) {
             match group.outcome {
                 Some(_) if group.rerouted && group.version == Arm::Canary => {
-                    self.startup.rerouted.push(*group)
+                    self.startup.rerouted.push(*group);
                 }
                 Some(_) => self.ended.add(group),
                 None => in_flight.push(*group),

@@ -47,8 +47,8 @@ reasons! {
          并使用 `register` 令牌，或添加 `--query`，或用 `kengerctl rollout promote {ns}` 逐阶段推进，或在发布时加上 `--quiet-ok`";
     vanished_callers(ns: Text)
         "many direct callers of {ns} have ended without a last report, so failed calls may be missing; call the view's `flush()` \
-         at the end of each job, or end each step with `kengerctl rollout promote {ns}`",
-        "{ns} 的许多直连调用方未做最后一次上报就已结束，失败的调用可能被遗漏；请在每个任务结束时调用视图的 `flush()`，\
+         at the end of each job and start again with `--replace`, or end each step with `kengerctl rollout promote {ns}`",
+        "{ns} 的许多直连调用方未做最后一次上报就已结束，失败的调用可能被遗漏；请在每个任务结束时调用视图的 `flush()` 并用 `--replace` 重新发布，\
          或用 `kengerctl rollout promote {ns}` 逐阶段推进";
     few_clients(to: Text) "hardly any client uses {to}", "几乎没有客户端使用 {to}";
     low_confidence(to: Text, from: Text)
