@@ -95,9 +95,11 @@ impl Waiting {
 
         for mut stream in &waiting.0 {
             stream.set_nonblocking(true).map_err(|error| error.to_string())?;
-            let read = io::copy(&mut stream, &mut io::sink());
+            let mut response = Vec::new();
+            let read = io::copy(&mut stream, &mut response);
             if !read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
-                return Err(format!("{} does not wait", request(0).1));
+                let response = String::from_utf8_lossy(&response);
+                return Err(format!("{} does not wait: {response:?}", request(0).1));
             }
         }
         Ok(waiting)
