@@ -18,6 +18,8 @@ use crate::{Plan, tools};
 
 /// Long polls get no response that would show that they have arrived.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
+/// A member rejects a burst of requests that it cannot begin quickly enough.
+const OPEN_INTERVAL: Duration = Duration::from_millis(1);
 const NACOS_CONTENT_BYTES: usize = 16 << 10;
 
 pub(super) fn measure(store: &Store<'_>, plan: &Plan) -> Result<Vec<Cost>, String> {
@@ -87,6 +89,7 @@ impl Waiting {
     ) -> Result<Self, String> {
         let open = |n| {
             let (method, path, body) = request(n);
+            pause(OPEN_INTERVAL);
             server.open(method, &path, &body_text(&body), CALL_LIMIT)
         };
         let streams = (0..count).map(open).collect::<io::Result<_>>();
