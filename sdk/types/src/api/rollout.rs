@@ -176,7 +176,7 @@ pub struct NamespaceRollouts {
     pub ns: NamespaceName,
     /// The last ten, the latest first. Only the first one can be active.
     pub rollouts: Vec<Rollout>,
-    /// The present figures of the active rollout, if gateways or callers report them.
+    /// The current metrics of the active rollout, if gateways or callers report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub now: Option<RolloutNow>,
 }

@@ -45,7 +45,7 @@ impl SseStream {
     /// Subscribes like [`SseStream::open`], to the configuration.
     ///
     /// # Errors
-    /// The member refuses, or does not answer.
+    /// The member refuses, or does not respond.
     pub async fn open_config(api: &Api, after: Option<u64>) -> Result<Self, String> {
         Ok(Self { response: api.open_feed(after, path::CONFIG_WATCH).await?, parser: SseParser::default() })
     }
