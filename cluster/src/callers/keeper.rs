@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use kenger_judge::{CallLedger, OnlineNode, StepReports};
 use kenger_state::Schema;
 use kenger_types::NamespaceName;
-use kenger_types::calls::CallReport;
+use kenger_types::calls::{CallReceipt, CallReport};
 use kenger_types::rollout::Rollout;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -88,11 +88,13 @@ impl CallerKeeper {
 
     /// # Errors
     /// There is no leader.
-    pub(crate) async fn report(&self, report: CallReport) -> Result<(), ReadError> {
-        match self.shared.record(std::slice::from_ref(&report)) {
-            Ok(()) => Ok(()),
-            Err(_) => self.relay.next(report).await,
+    pub(crate) async fn report(&self, report: CallReport) -> Result<CallReceipt, ReadError> {
+        // A follower has a copy of the leader's ledger.
+        let processes = self.shared.ledgers.lock().get(&report.ns).map_or(0, CallLedger::reporting_processes);
+        if self.shared.record(std::slice::from_ref(&report)).is_err() {
+            self.relay.next(report).await?;
         }
+        Ok(CallReceipt::among(processes))
     }
 
     /// Adds the direct calls to the reports of gateways. The leader must call it once a second for each active rollout.

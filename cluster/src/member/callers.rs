@@ -2,7 +2,7 @@
 
 use futures_util::future::BoxFuture;
 use kenger_types::NamespaceName;
-use kenger_types::calls::CallReport;
+use kenger_types::calls::{CallReceipt, CallReport};
 
 use super::Member;
 use crate::callers::{CallerKind, Callers};
@@ -23,7 +23,7 @@ impl Member {
     ///
     /// # Errors
     /// There is no leader.
-    pub fn report_calls(&self, report: CallReport) -> BoxFuture<'_, Result<(), ReadError>> {
+    pub fn report_calls(&self, report: CallReport) -> BoxFuture<'_, Result<CallReceipt, ReadError>> {
         Box::pin(self.parts().callers.report(report))
     }
 }

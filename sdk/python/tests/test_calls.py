@@ -5,12 +5,15 @@ import contextlib
 import io
 import itertools
 import json
+import multiprocessing
 import os
+import signal
 import socket
 import subprocess
 import sys
 import threading
 import time
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
@@ -266,8 +269,51 @@ view.session().post("/").raise_for_status()
     eventually(site.counts, (1, 1, 0))
 
 
+def run_forked(job):
+    """As RQ does. Returns the exit code."""
+    if (pid := os.fork()) == 0:
+        try:
+            job()
+        finally:
+            os._exit(7)
+    return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+
+
+def run_in_multiprocessing(job):
+    process = multiprocessing.get_context("fork").Process(target=lambda: job() and sys.exit(7))
+    process.start()
+    process.join()
+    return process.exitcode
+
+
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
-def test_forked_jobs_block_a_rollout_until_they_flush(site, monkeypatch):
+@pytest.mark.parametrize("run", [run_forked, run_in_multiprocessing])
+def test_a_forked_job_reports_its_last_call(site, monkeypatch, run):
+    monkeypatch.setattr("kengerkit._exit.EXIT_TIMEOUT", LIMIT)
+    site.serve()
+    site.serve("v2")
+    view = site.view()
+    session = view.wait().session()
+    site.start_rollout(view, "--manual")
+
+    assert [run(lambda: [session.get("/"), session.post("/")]) for _ in range(3)] == [7, 7, 7]
+    eventually(site.counts, (6, 0, 0))
+
+
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
+def test_a_forked_job_exits_although_its_report_hangs(site, monkeypatch):
+    site.serve()
+    site.serve("v2")
+    view = site.view()
+    session = view.wait().session()
+    site.start_rollout(view, "--manual")
+
+    monkeypatch.setattr("kengerkit.http.HttpClient.post", lambda *_, **__: threading.Event().wait())
+    assert run_forked(lambda: session.get("/")) == 7
+
+
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
+def test_killed_jobs_block_a_rollout_unless_they_flush(site, monkeypatch):
     monkeypatch.setattr("kengerkit._exit.EXIT_TIMEOUT", LIMIT)
     site.serve()
     site.serve("v2")
@@ -275,21 +321,34 @@ def test_forked_jobs_block_a_rollout_until_they_flush(site, monkeypatch):
     session = view.wait().session()
     site.start_rollout(view, "--step-time", "1s")
 
-    def run_job(finish):
-        if (pid := os.fork()) == 0:
-            try:
-                session.get("/")
-                finish()
-            finally:
-                os._exit(0)
-        os.waitpid(pid, 0)
+    def run_killed(finish):
+        run_forked(lambda: [session.get("/"), finish(), os.kill(os.getpid(), signal.SIGKILL)])
 
     for _ in range(3):
-        run_job(view.flush)
+        run_killed(view.flush)
     eventually(site.counts, (3, 0, 0))
-    run_job(lambda: eventually(site.counts, (4, 0, 0)))
+    for calls in [4, 5, 6]:
+        run_killed(partial(eventually, site.counts, (calls, 0, 0)))
     wait_until("the reason names the remedy", lambda: "flush()" in site.status()["rollouts"][0]["reason"])
     assert site.status()["rollouts"][0]["state"] == "blocked"
+
+
+def test_the_registry_can_ask_for_fewer_reports(site, monkeypatch):
+    site.serve()
+    site.serve("v2")
+    view = site.view()
+    site.start_rollout(view, "--manual")
+    sent_at = []
+
+    def post(_self, _path, report, **_):
+        if report["ns"] == site.ns:
+            sent_at.append(time.monotonic())
+        return {"data": {"interval_seconds": 2}}
+
+    monkeypatch.setattr("kengerkit.http.HttpClient.post", post)
+    session = view.session()
+    wait_until("two reports", lambda: session.get("/") and len(sent_at) >= 2)
+    assert sent_at[1] - sent_at[0] >= 2
 
 
 def test_reports_are_rare_and_have_nothing_of_a_request(site, monkeypatch):

@@ -10,7 +10,7 @@ use crate::outcome::{Arm, LATENCY_BOUNDS, Outcome, latency_bound_us};
 use crate::{NamespaceName, ProcessId, Revision};
 
 pub(crate) mod paths {
-    /// `POST` [`CallReport`](super::CallReport), responds with `null`.
+    /// `POST` [`CallReport`](super::CallReport), responds with [`CallReceipt`](super::CallReceipt).
     pub const ROLLOUT_CALLS: &str = "/api/upstream/rollout/calls";
 }
 
@@ -39,6 +39,25 @@ pub struct CallReport {
 impl CallReport {
     /// Maximum number of groups in a report.
     pub const GROUPS_MAX: usize = 256;
+}
+
+/// The response to a [`CallReport`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CallReceipt {
+    /// The time until the next report. It grows with the number of reporting processes.
+    pub interval_seconds: u8,
+}
+
+impl CallReceipt {
+    /// The reports per second that a rollout aims at. Each costs a member about 0.15 ms of CPU time.
+    const RATE: usize = 400;
+    /// The leader takes 8 seconds of silence for the end of a process.
+    const INTERVAL_MAX_SECONDS: usize = 3;
+
+    /// Returns the receipt for one of this many processes.
+    pub fn among(processes: usize) -> Self {
+        Self { interval_seconds: processes.div_ceil(Self::RATE).clamp(1, Self::INTERVAL_MAX_SECONDS) as u8 }
+    }
 }
 
 /// Calls that are alike.
@@ -140,5 +159,16 @@ impl fmt::Display for ViewUse {
             (false, true) => "calls",
             (true, true) => "calls,picks",
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_processes_report_less_often() {
+        let intervals = [0, 400, 401, 1_000, 20_000].map(|count| CallReceipt::among(count).interval_seconds);
+        assert_eq!(intervals, [1, 1, 2, 3, 3]);
     }
 }

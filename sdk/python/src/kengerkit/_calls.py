@@ -29,6 +29,7 @@ LATENCY_BOUNDS = [0.008 * 2 ** (index / 2) for index in range(30)]
 GROUPS_MAX = 256
 #: Maximum number of calls that wait for a report. The oldest are dropped.
 ENDED_MAX = 100_000
+#: Minimum number of seconds between reports. The registry asks for more if many processes report.
 REPORT_INTERVAL = 1.0
 #: Seconds between the reports of an idle process. The leader takes 8 seconds of silence for its end.
 IDLE_INTERVAL = 3.0
@@ -120,6 +121,7 @@ class Reporter:
         self._pid = os.getpid()
         self._in_flight: dict[Call, tuple[_Group, float]] = {}
         self._ended: deque[_Group] = deque(maxlen=ENDED_MAX)
+        self._interval = REPORT_INTERVAL
         self._is_exiting = False
         #: Each is set when its last report has been sent.
         self._flushes: deque[threading.Event] = deque()
@@ -150,7 +152,7 @@ class Reporter:
             # The interpreter may be exiting, or at its limit of threads.
             with contextlib.suppress(RuntimeError):
                 thread.start()
-                _exit.await_at_exit(thread, reporter._stop)
+                _exit.await_at_exit(thread, reporter._stop, at_os_exit=True)
         return first
 
     @staticmethod
@@ -206,8 +208,8 @@ class Reporter:
             if is_ending or not view.has_rollout:
                 self._http.session.close()
                 return
-            self._is_urgent.wait(REPORT_INTERVAL)
-            paused_for -= REPORT_INTERVAL
+            self._is_urgent.wait(self._interval)
+            paused_for -= self._interval
 
     def _take(self) -> list[Json]:
         """The ended calls come first, so that one which ends meanwhile is not counted twice."""
@@ -220,7 +222,8 @@ class Reporter:
         """Returns the seconds for which no further report is worth sending."""
         deadline = time.monotonic() + REPORT_TIMEOUT
         try:
-            self._http.post(REPORT_PATH, report, repeatable=True, timeout=REPORT_TIMEOUT, deadline=deadline)
+            response = self._http.post(REPORT_PATH, report, repeatable=True, timeout=REPORT_TIMEOUT, deadline=deadline)
+            self._interval = max(response["data"]["interval_seconds"], REPORT_INTERVAL)
         except Exception as error:
             level = logging.WARNING if is_rejection(error) else logging.DEBUG
             log.log(level, "the rollout of %r does not learn the outcomes of calls: %s", self._namespace, error)

@@ -1,21 +1,31 @@
 """Gives threads a moment for their last work when the process exits."""
 
 import atexit
+import functools
 import os
 import threading
 import time
-from typing import Callable
+from typing import Callable, NamedTuple
 
 #: Seconds that an exiting process waits for all of them.
 EXIT_TIMEOUT = 1.0
 
-#: By thread: its process, and the function that makes it end.
-_awaited: dict[threading.Thread, tuple[int, Callable[[], None]]] = {}
+
+class _Awaited(NamedTuple):
+    pid: int
+    #: Makes the thread end.
+    stop: Callable[[], None]
+    at_os_exit: bool
 
 
-def await_at_exit(thread: threading.Thread, stop: Callable[[], None]) -> None:
+_awaited: dict[threading.Thread, _Awaited] = {}
+
+
+def await_at_exit(thread: threading.Thread, stop: Callable[[], None], *, at_os_exit: bool = False) -> None:
     """`thread` has started, and calls `forget` when it ends."""
-    _awaited[thread] = os.getpid(), stop
+    _awaited[thread] = _Awaited(os.getpid(), stop, at_os_exit)
+    if at_os_exit:
+        _wrap_os_exit()
 
 
 def forget(thread: threading.Thread) -> None:
@@ -23,10 +33,29 @@ def forget(thread: threading.Thread) -> None:
 
 
 @atexit.register
-def _stop_all() -> None:
+def _stop_all(*, is_os_exit: bool = False) -> None:
     deadline = time.monotonic() + EXIT_TIMEOUT
-    stops = {thread: stop for thread, (pid, stop) in _awaited.copy().items() if pid == os.getpid()}
+    stops = {
+        thread: awaited.stop
+        for thread, awaited in _awaited.copy().items()
+        if awaited.pid == os.getpid() and (awaited.at_os_exit or not is_os_exit)
+    }
     for stop in stops.values():
         stop()
     for thread in stops:
         thread.join(max(deadline - time.monotonic(), 0))
+
+
+@functools.cache
+def _wrap_os_exit() -> None:
+    """The children of RQ, Celery and `multiprocessing` end with it, which skips `atexit`."""
+    exit_immediately = os._exit
+
+    @functools.wraps(exit_immediately)
+    def stop_and_exit(status: int) -> None:
+        try:
+            _stop_all(is_os_exit=True)
+        finally:
+            exit_immediately(status)
+
+    os._exit = stop_and_exit  # type: ignore[assignment]

@@ -106,7 +106,7 @@ class Discovery(Watch[_View, list[Node]]):
     def flush(self) -> None:
         """Reports the latest calls now, and waits at most a second. Outside of a rollout, it does nothing.
 
-        A process that ends with `os._exit`, such as a job of RQ or `multiprocessing`, must call it before.
+        A process that exits does this automatically. Call it in a job whose process is killed or frozen afterwards.
         """
         Reporter.flush(self._http, self.namespace)
 

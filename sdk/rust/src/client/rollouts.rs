@@ -4,10 +4,9 @@ use kenger_types::api::{
     AcceptedPaths, NamespaceRollouts, RolloutAccept, RolloutDetails, RolloutPromote, RolloutRequest,
     RolloutSelect, path,
 };
-use kenger_types::calls::CallReport;
+use kenger_types::calls::{CallReceipt, CallReport};
 use kenger_types::rollout::Rollout;
 use kenger_types::{ErrorCode, Extended, NamespaceName};
-use serde::de::IgnoredAny;
 
 use super::call::{Call, CallError, Repeat, decode};
 use super::{Answer, Client, Consistency};
@@ -89,8 +88,8 @@ impl Client {
     }
 
     /// Idempotent, because a report has a number.
-    pub(crate) async fn report_calls(&self, report: &CallReport) -> Result<(), Error> {
-        self.call::<IgnoredAny>(&Call::post(path::ROLLOUT_CALLS, report, Repeat::Idempotent)?).await.map(drop)
+    pub(crate) async fn report_calls(&self, report: &CallReport) -> Result<CallReceipt, Error> {
+        Ok(self.call(&Call::post(path::ROLLOUT_CALLS, report, Repeat::Idempotent)?).await?.data)
     }
 
     async fn steer(&self, path: &'static str, body: &RolloutSelect) -> Result<Rollout, Error> {

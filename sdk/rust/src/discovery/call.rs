@@ -1,4 +1,4 @@
-//! Counts the calls of a view during a rollout, and reports them each second.
+//! Counts the calls of a view during a rollout, and reports them at most once a second.
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
@@ -170,6 +170,7 @@ impl CallCounter {
             calls,
         };
         Some(match timeout(REPORT_TIMEOUT, self.client.report_calls(&report)).await {
+            Ok(Ok(receipt)) => Duration::from_secs(receipt.interval_seconds.into()).max(REPORT_INTERVAL),
             Ok(Err(error)) if !error.is_retryable() => {
                 tracing::warn!(namespace = %self.ns, %error, "the rollout does not learn the outcomes of calls");
                 REJECTED_PAUSE

@@ -147,8 +147,8 @@ impl Discovery {
         Some(self.calls.begin(view.pick()?, method, view.active_rollout()))
     }
 
-    /// Reports the latest calls now, and takes at most a second. A program that exits without this loses its last second of calls,
-    /// often with the failure that ended it. If many do, the rollout is blocked.
+    /// Reports the latest calls now, and takes at most a second. A program that exits without this loses its last calls, often with
+    /// the failure that ended it. The rollout does not advance while short-lived programs keep doing that.
     pub async fn flush(&self) {
         let report = self.calls.report(|| Some(self.view()?.active_rollout()?.id), true);
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, report).await;

@@ -117,7 +117,7 @@ impl Pace<'_> {
                 hold(self.is_overdue() && !is_on_course, &reason)
             }
             Lack::Pages(_) => hold(self.is_overdue() && self.up_seconds > OVERTIME_MAX_SECONDS, &reason),
-            Lack::Service | Lack::Outcomes | Lack::LastCalls => hold(self.is_due(), &reason),
+            Lack::Service | Lack::Outcomes => hold(self.is_due(), &reason),
             _ => hold(self.is_overdue(), &reason),
         };
         (finding, detail)

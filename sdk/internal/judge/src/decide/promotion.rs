@@ -51,8 +51,8 @@ const FEW_COHORTS: usize = 20;
 /// A step lacks clients if, after this many sticky requests, the canary has less than this fraction of its share.
 const STICKY_REQUESTS_MIN: f64 = 20.0;
 const SHARE_USED_MIN: f64 = 1.0 / 3.0;
-/// Each vanished caller may have taken a failure with it. They may be this fraction of the requests.
-const VANISHED_MAX: f64 = 0.02;
+/// Callers crash now and then. More vanished ones suggest jobs that always lose their last calls, however few these are.
+const VANISHED_MAX: usize = 2;
 
 /// The evidence that a step lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,7 +132,7 @@ pub(crate) fn lack(ledger: &Ledger, seen: &Observation<'_>) -> Option<Lack> {
     if seen.reports.has_unreported_calls && !ledger.has_clients() && !is_waived {
         return Some(Lack::Outcomes);
     }
-    if seen.reports.vanished_callers as f64 > VANISHED_MAX * ledger.requests() && !is_waived {
+    if seen.reports.vanished_callers > VANISHED_MAX && !is_waived {
         return Some(Lack::LastCalls);
     }
 

@@ -23,6 +23,10 @@ const PROCESSES_MAX: usize = 20_000;
 const SILENT_SECONDS: u32 = 8;
 /// A process is remembered for this long after its last report, so that a retry counts once.
 const REMEMBERED_SECONDS: u32 = 30;
+/// The same if it owes a report. It counts as vanished for a minute.
+const OWING_SECONDS: u32 = SILENT_SECONDS + 60;
+/// A process that has lived longer is no job, and what it loses at its end is a small part of its calls.
+const JOB_SECONDS: u32 = 300;
 
 /// The direct calls of one rollout. The leader sends it to the other members, so that the evidence outlasts a failover.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -34,8 +38,6 @@ pub struct CallLedger {
     /// The same in the rollout.
     age: u32,
     ended: Sums,
-    /// The forgotten processes that owed a report.
-    vanished: u64,
     processes: BTreeMap<ProcessId, Process>,
     startup: Startup,
 }
@@ -57,8 +59,8 @@ struct Process {
     seq: u64,
     /// The number of looks since its last report.
     silence: u32,
-    /// It began during the rollout, and has not sent its last report. Older processes can lose their last calls only once, but
-    /// a worker that forks for each job can lose the same part of every job.
+    /// It may be a job that began during the rollout, and has not sent its last report. Jobs that keep ending without one
+    /// lose the same part of their calls each time.
     owes_report: bool,
     in_flight: Vec<CallGroup>,
 }
@@ -78,7 +80,6 @@ impl CallLedger {
             seconds: 0,
             age: 0,
             ended: Sums::default(),
-            vanished: 0,
             processes: BTreeMap::new(),
             startup: Startup::default(),
         }
@@ -90,6 +91,11 @@ impl CallLedger {
 
     pub fn is_empty(&self) -> bool {
         self.ended.steps.is_empty() && self.processes.is_empty()
+    }
+
+    /// Includes those that have just ended.
+    pub fn reporting_processes(&self) -> usize {
+        self.processes.len()
     }
 
     /// Ignores a report that is repeated, overtaken, or about another rollout.
@@ -113,11 +119,9 @@ impl CallLedger {
             }
         }
 
-        let is_young = report.uptime <= self.age;
-        let process =
-            Process { seq: report.seq, silence: 0, owes_report: is_young && !report.last, in_flight };
-        let has_returned = self.processes.insert(report.process, process).is_none() && report.seq > 1;
-        self.vanished = self.vanished.saturating_sub((is_young && has_returned).into());
+        let owes_report = report.uptime <= self.age.min(JOB_SECONDS) && !report.last;
+        self.processes
+            .insert(report.process, Process { seq: report.seq, silence: 0, owes_report, in_flight });
     }
 
     /// Adds all calls so far to the reports of gateways. Must be called once a second.
@@ -136,7 +140,7 @@ impl CallLedger {
         report.paths = sums.methods.into_values().collect();
         reports.calls = Some(report);
         let silent = self.processes.values().filter(|it| it.owes_report && it.silence > SILENT_SECONDS);
-        reports.vanished_callers = self.vanished + silent.count() as u64;
+        reports.vanished_callers = silent.count();
         reports.is_canary_starting = self.startup.has_excused;
     }
 
@@ -153,9 +157,7 @@ impl CallLedger {
                 }
             }
 
-            let is_remembered = process.silence <= REMEMBERED_SECONDS;
-            self.vanished += u64::from(process.owes_report && !is_remembered);
-            is_remembered
+            process.silence <= if process.owes_report { OWING_SECONDS } else { REMEMBERED_SECONDS }
         });
     }
 }

@@ -207,12 +207,6 @@ impl Ledger {
         self.reports.keys().any(|process| *process != CALLERS)
     }
 
-    /// Returns the number of requests of clients and callers in the rollout.
-    pub(crate) fn requests(&self) -> f64 {
-        let earlier = self.cohorts.values().map(|it| it.baseline_of).fold(0.0, f64::max);
-        earlier + self.total(|account| &account.reported).requests()
-    }
-
     /// Returns whether any request of a client or a caller has succeeded in the rollout.
     pub(crate) fn has_clients(&self) -> bool {
         let mut counts =

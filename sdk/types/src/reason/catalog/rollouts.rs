@@ -46,9 +46,9 @@ reasons! {
         "{ns} 有不上报结果的直连调用方，且网关没有看到客户端请求，无法证明这些调用正常；请改用 SDK 的 `session()` 或 `call()` \
          并使用 `register` 令牌，或添加 `--query`，或用 `kengerctl rollout promote {ns}` 逐阶段推进，或在发布时加上 `--quiet-ok`";
     vanished_callers(ns: Text)
-        "many direct callers of {ns} have ended without a last report, so failed calls may be missing; call the view's `flush()` \
-         at the end of each job and start again with `--replace`, or end each step with `kengerctl rollout promote {ns}`",
-        "{ns} 的许多直连调用方未做最后一次上报就已结束，失败的调用可能被遗漏；请在每个任务结束时调用视图的 `flush()` 并用 `--replace` 重新发布，\
+        "short-lived callers of {ns} have ended without a last report in the past minute, so failed calls may be missing; if that \
+         continues, call the view's `flush()` at the end of each job, or end each step with `kengerctl rollout promote {ns}`",
+        "过去一分钟内，{ns} 有短暂运行的调用方未做最后一次上报就已结束，失败的调用可能被遗漏；如果持续如此，请在每个任务结束时调用视图的 `flush()`，\
          或用 `kengerctl rollout promote {ns}` 逐阶段推进";
     few_clients(to: Text) "hardly any client uses {to}", "几乎没有客户端使用 {to}";
     low_confidence(to: Text, from: Text)
