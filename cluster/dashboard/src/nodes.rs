@@ -105,35 +105,36 @@ pub(crate) fn status(language: Language, listed: &ListedNode) -> (&'static str, 
         };
         return ("bad", text);
     }
+    let class = if listed.health == Health::Passing { "good" } else { "quiet" };
+    let (class, text) = restriction(language, listed).unwrap_or((class, language.of("online", "在线")));
+    (class, text.to_owned())
+}
+
+/// Returns the CSS class and the text of what limits a node's requests, apart from its health.
+fn restriction(language: Language, listed: &ListedNode) -> Option<(&'static str, &'static str)> {
+    let node = &listed.node;
     if listed.is_not_serving {
-        return ("quiet", language.of("not serving", "暂停服务").to_owned());
+        return Some(("quiet", language.of("not serving", "暂停服务")));
     }
     if node.draining_weight.is_some() {
-        return ("quiet", language.of("draining", "排空中").to_owned());
+        return Some(("quiet", language.of("draining", "排空中")));
     }
     if listed.serves_without_share {
         let text = "gets requests without a share: by a rule, or because no other version can serve";
-        return (
-            "held",
-            language.of(text, "没有流量比例仍接收请求：由规则指定，或其他版本都不可用").to_owned(),
-        );
+        return Some(("held", language.of(text, "没有流量比例仍接收请求：由规则指定，或其他版本都不可用")));
     }
     if node.held {
-        return (
-            "quiet",
-            language.of("standby: no share for its version", "待命：其版本没有流量").to_owned(),
-        );
+        return Some(("quiet", language.of("standby: no share for its version", "待命：其版本没有流量")));
     }
-    if node.weight.get() == 0 {
-        return ("quiet", language.of("no requests: weight 0", "没有请求：权重为 0").to_owned());
-    }
-    let class = if listed.health == Health::Passing { "good" } else { "quiet" };
-    (class, language.of("online", "在线").to_owned())
+    (node.weight.get() == 0).then(|| ("quiet", language.of("no requests: weight 0", "没有请求：权重为 0")))
 }
 
 /// Returns the remarks that follow a node's status.
 fn notes(language: Language, listed: &ListedNode) -> impl Iterator<Item = &'static str> {
+    // The status of such a node names only its failure.
+    let is_hidden = listed.is_down() && !listed.is_lost && !listed.serves_without_share;
+    let restriction = restriction(language, listed).filter(|_| is_hidden).map(|(_, text)| text);
     let is_static = listed.is_static.then(|| language.of("static", "静态"));
     let is_unknown = listed.has_health(HealthFilter::Unknown).then(|| HealthFilter::Unknown.title(language));
-    is_static.into_iter().chain(is_unknown)
+    [restriction, is_static, is_unknown].into_iter().flatten()
 }

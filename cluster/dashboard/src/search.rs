@@ -49,6 +49,8 @@ pub struct Search {
     lowercase: String,
     /// The name under which the text would be stored as a route. So a pasted URL finds its route.
     as_route: Option<String>,
+    /// The host and port of a pasted URL, which are the address of a node.
+    as_address: Option<String>,
     pub health: Option<HealthFilter>,
 }
 
@@ -56,7 +58,10 @@ impl Search {
     pub fn new(text: &str, health: Option<HealthFilter>) -> Self {
         let text = parse::trim(text);
         let as_route = route_name(text).ok().map(|name| name.as_str().to_lowercase());
-        Self { text: text.to_owned(), lowercase: text.to_lowercase(), as_route, health }
+        let lowercase = text.to_lowercase();
+        let as_address =
+            lowercase.split_once("://").and_then(|(_, rest)| rest.split('/').next()).map(str::to_owned);
+        Self { text: text.to_owned(), lowercase, as_route, as_address, health }
     }
 
     pub fn text(&self) -> &str {
@@ -76,7 +81,10 @@ impl Search {
     /// Finds an address, a URL or the name of a route in its stored spelling, and in Unicode.
     pub fn finds_name(&self, name: &str) -> bool {
         let is_route = |route: &String| name.to_lowercase().contains(route);
-        self.finds(name) || self.as_route.as_ref().is_some_and(is_route) || self.finds(&idn::to_unicode(name))
+        self.finds(name)
+            || self.as_address.as_deref() == Some(name)
+            || self.as_route.as_ref().is_some_and(is_route)
+            || self.finds(&idn::to_unicode(name))
     }
 
     /// Finds a label of the page in either language, so that colleagues can share a link.
@@ -109,5 +117,14 @@ mod tests {
             assert!(Search::new(text, None).finds_name(name), "{text}");
         }
         assert!(!Search::new("别的.test", None).finds_name(name));
+    }
+
+    #[test]
+    fn a_pasted_url_finds_its_node() {
+        let search = Search::new("http://127.0.0.1:80/health", None);
+        assert_eq!(
+            ["127.0.0.1:80", "127.0.0.1:8080"].map(|address| search.finds_name(address)),
+            [true, false]
+        );
     }
 }

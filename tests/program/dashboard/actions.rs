@@ -117,6 +117,7 @@ async fn shares_and_warnings_count_only_nodes_that_serve() {
     browser.until("dialog", "gets 100% of the requests to web; now it is 100%").await;
     browser.fill("dialog [name=weight]", "10").await;
     browser.until("dialog li.bad", "panic mode").await;
+    browser.until("dialog", "to 100% of the requests to web; now it is 100%").await;
     browser.fill("dialog [name=weight]", "0").await;
     browser.until("dialog li.bad", "No other node can serve").await;
 
@@ -128,6 +129,44 @@ async fn shares_and_warnings_count_only_nodes_that_serve() {
     browser.fill("dialog [name='share.v1']", "70").await;
     browser.fill("dialog [name='share.v2']", "30").await;
     browser.until("dialog li.bad", "v2: no node serves").await;
+}
+
+#[tokio::test]
+async fn a_dialog_warns_of_what_failing_nodes_will_get() {
+    let Some(dashboard) = Dashboard::start().await else { return };
+    let browser = &dashboard.browser;
+    let service = dashboard.start_half_failing_service().await;
+    let [working, failing] =
+        [&service.working, &service.failing].map(|it| format!("127.0.0.1:{}", it.port()));
+
+    dashboard.cluster.json(&format!("node weight web {failing} 300")).await;
+    dashboard.open(&format!("action?do=weight&ns=web&node={working}")).await;
+    browser.until("li.bad", "panic mode").await;
+    browser.until("#action", "now it is 25% to 100%").await;
+
+    dashboard.register("web", service.failing.port(), "v2").await;
+    dashboard.cluster.json("split set web v1=100 v2=0").await;
+    dashboard.open_dialog("ns/web", "Remove the split").await;
+    browser.until("dialog li.bad", "Once its nodes recover: v2, which gets no requests now").await;
+
+    dashboard.cluster.json(&format!("node drain web {failing}")).await;
+    dashboard.open_dialog("ns/web?q=draining", "End draining").await;
+    browser.until("dialog", "once it is online and healthy").await;
+}
+
+#[tokio::test]
+async fn an_undo_warns_before_it_takes_out_the_last_node() {
+    let Some(dashboard) = Dashboard::start().await else { return };
+    let service = dashboard.start_half_failing_service().await;
+    let working = format!("127.0.0.1:{}", service.working.port());
+
+    for (earlier, warnings) in [(0, 1), (50, 0)] {
+        dashboard.cluster.json(&format!("node weight web {working} {earlier}")).await;
+        dashboard.cluster.json(&format!("node weight web {working} 90")).await;
+        dashboard.open_dialog("history", "Undo").await;
+        dashboard.browser.until("dialog", "get back their earlier values").await;
+        dashboard.until_count("dialog li.bad", warnings).await;
+    }
 }
 
 #[tokio::test]

@@ -92,3 +92,19 @@ async fn a_token_gets_no_buttons_for_a_rollout_that_it_may_only_read() {
         assert_eq!(dashboard.browser.value(steered).await, "own", "{path}");
     }
 }
+
+#[tokio::test]
+async fn a_resume_dialog_ends_no_pause_of_a_later_step() {
+    let Some(dashboard) = with_two_versions().await else { return };
+    dashboard.cluster.json("rollout start web --from v1 --to v2 --manual").await;
+    dashboard.open("ns/web").await;
+    dashboard.browser.until("#rollouts", "step 1 of").await;
+    dashboard.cluster.json("rollout pause web").await;
+
+    dashboard.open_dialog("ns/web", "Resume").await;
+    for action in ["resume", "promote", "pause"] {
+        dashboard.cluster.json(&format!("rollout {action} web")).await;
+    }
+    dashboard.browser.until("dialog", "Step 1 has already ended").await;
+    dashboard.until_count(SUBMIT, 0).await;
+}

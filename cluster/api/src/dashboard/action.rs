@@ -1,5 +1,7 @@
 //! Finds the object of an action, and checks that the viewer may see it.
 
+use std::collections::BTreeSet;
+
 use kenger_cluster::state::{Command, State as Registry};
 use kenger_cluster::{Callers, has_auto_rollouts};
 use kenger_manifest::route_name;
@@ -36,10 +38,10 @@ pub(super) fn preview(
     let field = |name: &str| fields.get(name).map_or("", String::as_str);
     let name = fields.get("name").map_or(field("new-name").trim(), String::as_str);
     let has_namespace = |name: &NamespaceName| state.namespace(name).is_some();
-    let loss_of = |command: &Command| openings::unconfirmed(state, command, Restrictions::default());
     let batch_loss = |batch: &ResourceBatch| {
         let writes = resource::checked_writes(caller, batch).ok()?;
-        loss_of(&Command::WriteResources { writes, create_namespaces: batch.create_namespaces })
+        let command = Command::WriteResources { writes, create_namespaces: batch.create_namespaces };
+        openings::unconfirmed(state, &command, Restrictions::default())
     };
 
     let preview = match field("do") {
@@ -61,28 +63,40 @@ pub(super) fn preview(
             let current = state.resource::<Policy>(name).map(|policy| policy.record.view());
             kenger_page::resource_action(viewer, current.as_ref(), &has_namespace, &batch_loss, fields)
         }
-        "undo" => {
-            let revision =
-                field("revision").parse().map_err(|error| HttpError::invalid("revision", error))?;
-            let entry = audit::find(state, caller, Revision(revision)).filter(|entry| entry.undoable);
-            entry.and_then(|entry| {
-                let command = Command::Undo { revision: Revision(revision) };
-                let loss = loss_of(&command);
-                let rejection = dry_run(state, command).err().map(ApiError::from);
-                kenger_page::undo_action(
-                    &Viewer { may_edit: true, ..viewer.clone() },
-                    &entry,
-                    loss,
-                    rejection,
-                    fields,
-                )
-            })
-        }
+        "undo" => undo(state, caller, viewer, figures, fields)?,
         _ => of_namespace(state, caller, viewer, figures, callers, fields)?,
     };
 
     let message = "this action is no longer possible: its object is gone, or the rollout has ended";
     preview.ok_or_else(|| HttpError::new(ErrorCode::PathNotFound, message))
+}
+
+fn undo(
+    state: &Registry,
+    caller: &Caller,
+    viewer: &Viewer,
+    figures: &Figures,
+    fields: &Fields,
+) -> Result<Option<Preview>, HttpError> {
+    let revision = fields.get("revision").map_or("", String::as_str).parse();
+    let revision = Revision(revision.map_err(|error| HttpError::invalid("revision", error))?);
+    let Some(entry) = audit::find(state, caller, revision).filter(|entry| entry.undoable) else {
+        return Ok(None);
+    };
+
+    let command = Command::Undo { revision };
+    let loss = openings::unconfirmed(state, &command, Restrictions::default());
+    let after = dry_run(state, command);
+
+    let is_served = |state, ns| Services { state, caller, figures, now: viewer.now }.is_served(ns);
+    let changed: BTreeSet<_> = entry.changes.iter().filter_map(|change| change.ns.as_ref()).collect();
+    let unserved: Vec<_> = changed
+        .into_iter()
+        .filter(|ns| after.as_ref().is_ok_and(|after| is_served(state, *ns) && !is_served(after, *ns)))
+        .collect();
+
+    let viewer = Viewer { may_edit: true, ..viewer.clone() };
+    Ok(kenger_page::undo_action(&viewer, &entry, loss, after.err().map(ApiError::from), &unserved, fields))
 }
 
 fn of_namespace(

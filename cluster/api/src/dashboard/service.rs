@@ -115,6 +115,12 @@ impl<'a> Services<'a> {
         })
     }
 
+    /// Returns whether a namespace has a node that has a weight and a share, and is not down.
+    pub(super) fn is_served(self, name: &NamespaceName) -> bool {
+        let serves = |it: ListedNode| !it.is_down() && !it.node.held && it.node.weight.get() > 0;
+        self.state.namespace(name).is_some_and(|record| self.nodes(record).any(serves))
+    }
+
     /// Returns the registered nodes with `false`, and those that were lost recently with `true`.
     fn records(self, record: &NamespaceRecord) -> impl Iterator<Item = (&'a Arc<NodeRecord>, bool)> {
         let lost = lost_nodes(self.state, record, self.now).map(|node| (node, true));

@@ -62,10 +62,11 @@ async fn current_state(api: &Api, caller: &Caller) -> Result<Arc<State>> {
     Ok(api.member().state())
 }
 
-/// Fails if `apply` would reject the command in this state.
-pub(crate) fn dry_run(state: &State, command: Command) -> Result<()> {
-    state.clone().apply(&Proposal::new(0, command)).result?;
-    Ok(())
+/// Returns the state after the command. Fails if `apply` would reject it.
+pub(crate) fn dry_run(state: &State, command: Command) -> Result<State> {
+    let mut after = state.clone();
+    after.apply(&Proposal::new(0, command)).result?;
+    Ok(after)
 }
 
 /// Changes the replicated state on behalf of a caller. Nothing else in this crate proposes a caller's command.

@@ -25,7 +25,7 @@ use kenger_types::config::ConfigEntry;
 use kenger_types::limits::BODY_MAX_BYTES;
 use kenger_types::resource::Resource;
 use kenger_types::text::shell_word;
-use kenger_types::{ApiError, Reason};
+use kenger_types::{ApiError, NamespaceName, Reason};
 use maud::{Markup, html};
 
 use editor::Editor;
@@ -89,7 +89,7 @@ pub fn config_action(viewer: &Viewer, current: Option<&ConfigEntry>, fields: &Fi
 pub fn resource_action(
     viewer: &Viewer,
     current: Option<&Resource>,
-    has_namespace: &dyn Fn(&kenger_types::NamespaceName) -> bool,
+    has_namespace: &dyn Fn(&NamespaceName) -> bool,
     loss: Loss<'_>,
     fields: &Fields,
 ) -> Option<Preview> {
@@ -107,12 +107,13 @@ pub fn resource_action(
 }
 
 /// Previews the undo of a change. `loss` describes the paths that it would open, and `rejection` is the API's error if
-/// it would fail.
+/// it would fail. `unserved`: the namespaces that would lose their last node that serves.
 pub fn undo_action(
     viewer: &Viewer,
     entry: &AuditEntry,
     loss: Option<Reason>,
     rejection: Option<ApiError>,
+    unserved: &[&NamespaceName],
     fields: &Fields,
 ) -> Option<Preview> {
     let language = viewer.language;
@@ -125,8 +126,16 @@ pub fn undo_action(
     let mut request = Undo::new(revision);
     request.allow_open = Opening::allowed(opening.as_ref());
 
+    let warning = |ns| {
+        say!(
+            language,
+            "{ns} will have no node that serves: requests may fail.",
+            "{ns} 将没有可用节点：请求可能会失败。"
+        )
+    };
     let plan = Plan {
         opening,
+        warnings: unserved.iter().map(warning).collect(),
         effects: vec![effect.to_owned()],
         diff: audit::reversal(language, &changes),
         ..Plan::new(path::AUDIT_UNDO, &request, words(["undo", &revision.to_string()]))

@@ -1,7 +1,7 @@
 //! The weight and the draining of a node.
 
 use kenger_types::api::{NodeDrain, NodeWeight, path};
-use kenger_types::{Node, NodeStatus, Weight};
+use kenger_types::{Node, NodeId, NodeStatus, Weight};
 use maud::html;
 
 use super::conflict::ConflictCheck;
@@ -57,8 +57,8 @@ impl Scope<'_> {
         if listed.is_down() || listed.is_not_serving || node.draining_weight.is_some() {
             return say!(
                 language,
-                "{address} does not serve now. The weight counts when it is online, healthy and not draining.",
-                "{address} 现在不提供服务；在线、健康且不再排空后，权重才生效。"
+                "{address} is taken out now. The weight counts when it is online, healthy and not draining.",
+                "{address} 现在已被摘除；在线、健康且不再排空后，权重才生效。"
             );
         }
         if node.held {
@@ -68,7 +68,7 @@ impl Scope<'_> {
                 "{address} 不接收请求，因为流量划分中没有它的版本。"
             );
         }
-        let [from, to] = [node.weight, weight].map(|weight| percent(self.part_of(node, weight)));
+        let [from, to] = [node.weight, weight].map(|weight| self.part_of(node, weight));
         say!(
             language,
             "{address} gets {to} of the requests to {ns}; now it is {from}.",
@@ -116,11 +116,22 @@ impl Scope<'_> {
 
     pub(super) fn end_drain(&self) -> Option<Dialog> {
         let language = self.language;
-        let node = &self.node()?.node;
+        let listed = self.node()?;
+        let node = &listed.node;
         let address = node.host.authority(node.port);
 
-        let effect =
-            say!(language, "{address} gets requests by its weight again.", "{address} 重新按权重接收请求。");
+        let effect = match listed.is_down() {
+            true => say!(
+                language,
+                "{address} gets requests by its weight again, once it is online and healthy.",
+                "{address} 在线且健康后，重新按权重接收请求。"
+            ),
+            false => say!(
+                language,
+                "{address} gets requests by its weight again.",
+                "{address} 重新按权重接收请求。"
+            ),
+        };
         let plan = match node.draining_weight {
             Some(_) => Ok(Plan { effects: vec![effect], ..self.drain_plan(node, false) }),
             None => {
@@ -145,39 +156,57 @@ impl Scope<'_> {
         self.details.nodes.iter().find(|listed| listed.node.host.authority(listed.node.port) == address)
     }
 
-    /// Returns the percentage of the namespace's requests that a serving node gets with this weight.
-    fn part_of(&self, node: &Node, weight: Weight) -> f64 {
-        let weights = self.serving_weights(Some((node.id, weight)));
+    /// Returns the percentage of the namespace's requests that a serving node gets with this weight. That is a range if
+    /// gateways may be in panic mode, which depends on their settings and on how the nodes fail.
+    fn part_of(&self, node: &Node, weight: Weight) -> String {
+        let changed = Some((node.id, weight));
         let version = version(node);
-        let of_version = weights.get(&version).copied().unwrap_or_default().max(1);
-        let part = self.parts(&weights).get(&version).copied().unwrap_or_default();
-        part * f64::from(weight.get()) / of_version as f64
+        let among = |weights: Weights| {
+            let of_version = weights.get(&version).copied().unwrap_or_default().max(1);
+            let part = self.parts(&weights).get(&version).copied().unwrap_or_default();
+            percent(part * f64::from(weight.get()) / of_version as f64)
+        };
+
+        let usual = among(self.serving_weights(changed));
+        let in_panic = among(self.online_weights(changed));
+        match self.may_panic(changed) && in_panic != usual {
+            true => say!(self.language, "{in_panic} to {usual}", "{in_panic} 到 {usual}"),
+            false => usual,
+        }
+    }
+
+    /// Half is the default of the gateways' `health_panic_percent`.
+    fn may_panic(&self, changed: Option<(NodeId, Weight)>) -> bool {
+        2 * self.total(&self.serving_weights(changed)) < self.total(&self.online_weights(changed))
+    }
+
+    /// Leaves out the versions that may not serve.
+    fn total(&self, weights: &Weights) -> u64 {
+        let may_serve = |version: &str| self.details.standings.of(version).may_serve();
+        weights.iter().filter(|(version, _)| may_serve(version.as_str())).map(|(_, weight)| weight).sum()
     }
 
     /// Returns a warning if the nodes that serve cannot take the requests after this change.
     fn weight_warning(&self, listed: &ListedNode, weight: Weight) -> Option<String> {
         let language = self.language;
         let node = &listed.node;
-        if node.held || node.status == NodeStatus::Offline || node.weight == weight {
+        if node.held || node.status == NodeStatus::Offline {
             return None;
         }
 
         let version = version(node);
         let changed = Some((node.id, weight));
         let serving = self.serving_weights(changed);
-        let may_serve = |version: &str| self.details.standings.of(version).may_serve();
-        let total = |weights: &Weights| -> u64 {
-            weights.iter().filter(|(version, _)| may_serve(version.as_str())).map(|(_, weight)| weight).sum()
-        };
+        let is_leaving = weight == Weight::ZERO && node.weight != weight;
 
-        if weight == Weight::ZERO && total(&serving) == 0 {
+        if is_leaving && self.total(&serving) == 0 {
             return Some(say!(
                 language,
                 "No other node can serve: requests will fail, unless a draining node still responds.",
                 "没有其他可用节点：除非排空中的节点仍能响应，否则请求将会失败。"
             ));
         }
-        if weight == Weight::ZERO && serving.get(&version) == Some(&0) && !listed.is_down() {
+        if is_leaving && serving.get(&version) == Some(&0) && !listed.is_down() {
             let version = version.label();
             return Some(say!(
                 language,
@@ -185,8 +214,7 @@ impl Scope<'_> {
                 "{version} 没有其他可用节点：它的请求将由其他版本处理。"
             ));
         }
-        // Half is the default of the gateways' `health_panic_percent`.
-        (2 * total(&serving) < total(&self.online_weights(changed))).then(|| {
+        self.may_panic(changed).then(|| {
             say!(
                 language,
                 "Failing nodes will have most of the weight, so gateways may send them requests (panic mode).",

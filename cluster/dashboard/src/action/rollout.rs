@@ -63,7 +63,8 @@ impl Scope<'_> {
         let body = RolloutSelect { ns: ns.clone(), full: false };
         let plan = Plan { effects, ..Plan::new(path, &body, words(["rollout", name, ns.as_str()])) };
         let dialog = match name {
-            "promote" => self.pin_step(title, plan, rollout),
+            "promote" => self.pin_step(title, self.promote_from_seen_step(plan, rollout), rollout),
+            "resume" => self.pin_step(title, plan, rollout),
             _ => Dialog { title: title.to_owned(), fields: html! {}, plan: Ok(plan) },
         };
         Some(pin_rollout(dialog, rollout))
@@ -135,9 +136,15 @@ impl Scope<'_> {
         self.field("step").and_then(|step| step.parse().ok()).unwrap_or(rollout.step)
     }
 
-    /// Binds a promotion to the step that the viewer saw first. A second click after a lost response would otherwise end the
-    /// next step. A promotion also ends a pause, so the viewer must have seen that too.
-    fn pin_step(&self, title: &str, mut plan: Plan, rollout: &Rollout) -> Dialog {
+    /// A second click after a lost response would otherwise end the next step.
+    fn promote_from_seen_step(&self, mut plan: Plan, rollout: &Rollout) -> Plan {
+        plan.command.push(format!("--from-step={}", self.seen_step(rollout)));
+        plan.body = json(&RolloutPromote::new(self.ns().clone(), rollout));
+        plan
+    }
+
+    /// Binds an action that ends a pause to the step that the viewer saw first, and to whether it was paused then.
+    fn pin_step(&self, title: &str, plan: Plan, rollout: &Rollout) -> Dialog {
         let language = self.language;
         let step = self.seen_step(rollout);
         let is_paused = rollout.state == RolloutState::Paused;
@@ -147,8 +154,6 @@ impl Scope<'_> {
             input type="hidden" name="paused" value=(was_paused);
         };
 
-        plan.command.push(format!("--from-step={step}"));
-        plan.body = json(&RolloutPromote::new(self.ns().clone(), rollout));
         let plan = if step != rollout.step {
             Err(say!(language, "Step {step} has already ended.", "第 {step} 阶段已经结束。"))
         } else if is_paused && !was_paused {

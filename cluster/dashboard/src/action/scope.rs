@@ -118,6 +118,11 @@ impl Scope<'_> {
         sum_weights(self.nodes().filter(|node| node.status == NodeStatus::Online), changed)
     }
 
+    /// Counts all nodes, as if they had recovered.
+    pub(super) fn registered_weights(&self) -> Weights {
+        sum_weights(self.nodes(), None)
+    }
+
     /// Returns the percentage of the requests that each version gets if its nodes have these weights.
     pub(super) fn parts(&self, weights: &Weights) -> BTreeMap<ServiceVersion, f64> {
         let split = self.service.namespace.split.as_ref();

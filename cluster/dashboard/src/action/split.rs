@@ -12,7 +12,7 @@ use maud::html;
 use super::conflict::ConflictCheck;
 use super::fields::digest;
 use super::obstacle::Obstacle;
-use super::scope::{Dialog, Plan, Scope, words};
+use super::scope::{Dialog, Plan, Scope, Weights, words};
 use crate::format::{join, percent};
 use crate::language::Language;
 
@@ -109,33 +109,46 @@ impl Scope<'_> {
     pub(super) fn clear(&self) -> Dialog {
         let language = self.language;
         let ns = self.ns();
-        let mut weights = self.serving_weights(None);
-        let now = self.parts(&weights);
         let mut effects = Vec::new();
         let mut warnings = Vec::new();
 
-        if let Some(stable) = &self.details.stable {
-            weights = [(stable.clone(), 1)].into();
-            effects.push(say!(
-                language,
-                "{ns} has automatic rollouts, so all other versions stay on standby.",
-                "{ns} 启用了自动发布，因此其他版本都保持待命。"
-            ));
-        }
-        let all: u64 = weights.values().sum();
-        for (version, weight) in weights.iter().filter(|(_, weight)| **weight > 0) {
-            let (part, label) = (percent(traffic::percent(*weight, all)), version.label());
-            if now.get(version).is_none_or(|part| *part > 0.0) {
+        let [serving, registered] = match &self.details.stable {
+            Some(stable) => {
                 effects.push(say!(
+                    language,
+                    "{ns} has automatic rollouts, so all other versions stay on standby.",
+                    "{ns} 启用了自动发布，因此其他版本都保持待命。"
+                ));
+                [(); 2].map(|()| Weights::from([(stable.clone(), 1)]))
+            }
+            None => [self.serving_weights(None), self.registered_weights()],
+        };
+        let now = self.parts(&self.registered_weights());
+        for version in registered.keys() {
+            let label = version.label();
+            let is_withheld = now.get(version).is_some_and(|part| *part == 0.0);
+            let rollout = self.service.namespace.rollout.as_ref().filter(|it| it.to == *version);
+            let warning = |part: &str| release_warning(language, label, part, rollout.map(|it| it.state));
+
+            match (&part_of(&serving, version), &part_of(&registered, version)) {
+                (Some(part), _) if is_withheld => warnings.push(warning(part)),
+                (Some(part), _) => effects.push(say!(
                     language,
                     "{label}: {part} of the requests to {ns}",
                     "{label}：{ns} {part} 的流量"
-                ));
-            } else {
-                let rollout = self.service.namespace.rollout.as_ref().filter(|it| it.to == *version);
-                warnings.push(release_warning(language, label, &part, rollout.map(|it| it.state)));
+                )),
+                (None, Some(part)) if is_withheld => {
+                    let warning = warning(part);
+                    warnings.push(say!(
+                        language,
+                        "Once its nodes recover: {warning}",
+                        "其节点恢复后：{warning}"
+                    ));
+                }
+                (None, _) => {}
             }
         }
+
         let split = self.service.namespace.split.as_ref();
         if split.is_some_and(|split| split.sticky.is_some() || !split.rules.is_empty()) {
             let text = "The rules of the split, and its key for sticky users, are deleted, too.";
@@ -258,6 +271,12 @@ fn label(language: Language, version: &str) -> &str {
         OTHER_VERSIONS => language.of("All others", "其他所有版本"),
         _ => version_label(version),
     }
+}
+
+/// Returns the percentage of the requests that a version gets without a split, unless it has no weight.
+fn part_of(weights: &Weights, version: &ServiceVersion) -> Option<String> {
+    let weight = weights.get(version).filter(|weight| **weight > 0)?;
+    Some(percent(traffic::percent(*weight, weights.values().sum())))
 }
 
 /// Warns that a version without requests gets this part of them. `rollout`: the state of the last rollout, if it was to it.

@@ -260,12 +260,14 @@ impl Scope<'_> {
 
 /// Returns the numbers of a version such as `v2`, `1.10.3` or `2026-01-02`; `None` for any other name.
 fn numbers(version: &ServiceVersion) -> Option<Vec<u64>> {
-    version
-        .as_str()
-        .trim_start_matches(['v', 'V'])
-        .split(['.', '-', '_'])
-        .map(|part| part.parse().ok())
-        .collect()
+    /// Git's short hashes are this long, and some have only digits.
+    const HASH_LENGTH_MIN: usize = 7;
+
+    let name = version.as_str();
+    if name.len() >= HASH_LENGTH_MIN && name.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    name.trim_start_matches(['v', 'V']).split(['.', '-', '_']).map(|part| part.parse().ok()).collect()
 }
 
 fn join_numbers(steps: &Steps) -> String {
@@ -284,6 +286,7 @@ mod tests {
             (["v2", "v1"], None, "v1"),
             (["1.10", "1.9"], None, "1.9"),
             (["f3a9", "1234"], None, "f3a9"),
+            (["9876543", "1234567"], None, "9876543"),
             (["v1", "v2"], Some(RolloutState::Done), "v2"),
         ] {
             let nodes = (1..).zip(versions).map(|(id, version)| example_node(id, version));

@@ -120,7 +120,7 @@ pub(crate) fn check_start(
     gateways: &[WithDiagnostics<Gateway>],
     callers: &[Callers],
 ) -> Result<()> {
-    dry_run(state, command(plan(state, request)?, gateways, callers, caller)?)
+    dry_run(state, command(plan(state, request)?, gateways, callers, caller)?).map(drop)
 }
 
 fn plan(state: &Registry, request: RolloutRequest) -> Result<RolloutPlan<'_>> {
