@@ -359,7 +359,9 @@ def test_reports_are_rare_and_have_nothing_of_a_request(site, monkeypatch):
     reports = []
 
     def post(_self, _path, report, **_):
-        reports.append((time.monotonic(), report))
+        # The reporter of an earlier test may still send its last one.
+        if report["ns"] == site.ns:
+            reports.append((time.monotonic(), report))
         raise requests.ConnectionError
 
     monkeypatch.setattr("kengerkit.http.HttpClient.post", post)

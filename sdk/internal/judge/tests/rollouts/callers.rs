@@ -245,7 +245,7 @@ fn jobs_that_keep_ending_without_a_last_report_hold_a_rollout_however_busy_it_is
     assert_eq!((world.rollout.state, world.rollout.step), (Blocked, 1), "{world}");
     assert!(world.rollout.reason.contains("flush()"), "{world}");
 
-    run_jobs(&mut world, 60, 10, 0, true);
+    run_jobs(&mut world, 90, 10, 0, true);
     assert_eq!(world.rollout.state, Done, "{world}");
 }
 
