@@ -45,7 +45,8 @@ mod traffic;
 pub mod view;
 
 pub use action::{
-    Fields, NamespaceDetails, Preview, config_action, namespace_action, resource_action, undo_action,
+    Fields, NamespaceDetails, Preview, UndoEffects, config_action, namespace_action, resource_action,
+    undo_action,
 };
 pub use audit::action_name;
 pub use document::{SCRIPT, STYLE, document, error_page, login};

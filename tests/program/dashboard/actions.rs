@@ -147,11 +147,24 @@ async fn a_dialog_warns_of_what_failing_nodes_will_get() {
     dashboard.register("web", service.failing.port(), "v2").await;
     dashboard.cluster.json("split set web v1=100 v2=0").await;
     dashboard.open_dialog("ns/web", "Remove the split").await;
-    browser.until("dialog li.bad", "Once its nodes recover: v2, which gets no requests now").await;
+    browser.until("dialog li.bad", "v2, which gets no requests now, will get").await;
+    browser.until("dialog", "up to 75% of the requests to offline or failing").await;
+
+    dashboard.open_dialog("ns/web", "Split the traffic").await;
+    browser.fill("dialog [name='share.v1']", "10").await;
+    browser.fill("dialog [name='share.v2']", "90").await;
+    browser.until("dialog li.bad", "up to 90% of the requests").await;
+    browser.confirm("Split the traffic of web").await;
+
+    dashboard.cluster.json("split set web v1=100 v2=0").await;
+    dashboard.open_dialog("history", "Undo").await;
+    browser.until("dialog li.bad", "v2, which gets no requests now, will get").await;
 
     dashboard.cluster.json(&format!("node drain web {failing}")).await;
     dashboard.open_dialog("ns/web?q=draining", "End draining").await;
-    browser.until("dialog", "once it is online and healthy").await;
+    browser.until("dialog", "gets its weight back").await;
+    dashboard.open_dialog("ns/web", "Remove the split").await;
+    browser.until("dialog li.bad", "Once its nodes serve: v2").await;
 }
 
 #[tokio::test]
@@ -160,9 +173,9 @@ async fn an_undo_warns_before_it_takes_out_the_last_node() {
     let service = dashboard.start_half_failing_service().await;
     let working = format!("127.0.0.1:{}", service.working.port());
 
-    for (earlier, warnings) in [(0, 1), (50, 0)] {
+    for (earlier, warnings) in [(0, 1), (10, 1), (200, 0)] {
         dashboard.cluster.json(&format!("node weight web {working} {earlier}")).await;
-        dashboard.cluster.json(&format!("node weight web {working} 90")).await;
+        dashboard.cluster.json(&format!("node weight web {working} 300")).await;
         dashboard.open_dialog("history", "Undo").await;
         dashboard.browser.until("dialog", "get back their earlier values").await;
         dashboard.until_count("dialog li.bad", warnings).await;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kenger_cluster::state::{Command, State as Registry};
 use kenger_cluster::{Callers, has_auto_rollouts};
 use kenger_manifest::route_name;
-use kenger_page::{Fields, Figures, NamespaceDetails, Preview, Viewer};
+use kenger_page::{Fields, Figures, NamespaceDetails, Preview, UndoEffects, Viewer};
 use kenger_types::api::ResourceBatch;
 use kenger_types::policy::Policy;
 use kenger_types::resource::ResourceKey;
@@ -86,17 +86,17 @@ fn undo(
 
     let command = Command::Undo { revision };
     let loss = openings::unconfirmed(state, &command, Restrictions::default());
-    let after = dry_run(state, command);
-
-    let is_served = |state, ns| Services { state, caller, figures, now: viewer.now }.is_served(ns);
     let changed: BTreeSet<_> = entry.changes.iter().filter_map(|change| change.ns.as_ref()).collect();
-    let unserved: Vec<_> = changed
-        .into_iter()
-        .filter(|ns| after.as_ref().is_ok_and(|after| is_served(state, *ns) && !is_served(after, *ns)))
-        .collect();
+    let with_nodes = |state: &Registry, ns| {
+        let record = state.namespace(ns)?;
+        Some((record.view(), Services { state, caller, figures, now: viewer.now }.registered_nodes(record)))
+    };
+    let namespaces = dry_run(state, command).map_err(ApiError::from).map(|after| {
+        changed.iter().filter_map(|ns| Some([with_nodes(state, *ns)?, with_nodes(&after, *ns)?])).collect()
+    });
 
     let viewer = Viewer { may_edit: true, ..viewer.clone() };
-    Ok(kenger_page::undo_action(&viewer, &entry, loss, after.err().map(ApiError::from), &unserved, fields))
+    Ok(kenger_page::undo_action(&viewer, &entry, UndoEffects { loss, namespaces }, fields))
 }
 
 fn of_namespace(
@@ -113,7 +113,7 @@ fn of_namespace(
 
     let services = Services { state, caller, figures, now: viewer.now };
     let details = NamespaceDetails {
-        nodes: services.nodes(record).filter(|node| !node.is_lost).collect(),
+        nodes: services.registered_nodes(record),
         policy: state.resource::<Policy>(name.as_str()).map(|policy| policy.value).unwrap_or_default(),
         standings: state.standings(record),
         stable: state.stable_version(record, None).filter(|_| has_auto_rollouts(state, &name)),

@@ -115,10 +115,9 @@ impl<'a> Services<'a> {
         })
     }
 
-    /// Returns whether a namespace has a node that has a weight and a share, and is not down.
-    pub(super) fn is_served(self, name: &NamespaceName) -> bool {
-        let serves = |it: ListedNode| !it.is_down() && !it.node.held && it.node.weight.get() > 0;
-        self.state.namespace(name).is_some_and(|record| self.nodes(record).any(serves))
+    /// As [`Self::nodes`], without the lost ones.
+    pub(super) fn registered_nodes(self, record: &'a NamespaceRecord) -> Vec<ListedNode> {
+        self.nodes(record).filter(|node| !node.is_lost).collect()
     }
 
     /// Returns the registered nodes with `false`, and those that were lost recently with `true`.

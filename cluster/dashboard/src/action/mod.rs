@@ -3,13 +3,14 @@
 //!
 //! `dialog.js` requests the preview again when the viewer changes a field, and sends the confirmed request to the API.
 //!
-//! Modules use each other in one direction: `fields` ← `conflict`, `obstacle`, `opening` ← `scope` ← `editor`, `node`,
-//! `rollout`, `split` ← `config`, `resource`, `start`.
+//! Modules use each other in one direction: `fields` ← `conflict`, `forecast`, `obstacle`, `opening` ← `scope` ← `editor`, `node`,
+//! `rollout`, `split`, `undo` ← `config`, `resource`, `start`.
 
 mod config;
 mod conflict;
 mod editor;
 mod fields;
+mod forecast;
 mod node;
 mod obstacle;
 mod opening;
@@ -18,25 +19,23 @@ mod rollout;
 mod scope;
 mod split;
 mod start;
+mod undo;
 
-use kenger_types::api::path;
-use kenger_types::audit::{AuditEntry, Undo};
+use kenger_types::NamespaceName;
+use kenger_types::audit::AuditEntry;
 use kenger_types::config::ConfigEntry;
 use kenger_types::limits::BODY_MAX_BYTES;
 use kenger_types::resource::Resource;
 use kenger_types::text::shell_word;
-use kenger_types::{ApiError, NamespaceName, Reason};
 use maud::{Markup, html};
 
 use editor::Editor;
 pub use fields::Fields;
-use obstacle::Obstacle;
-use opening::Opening;
 use resource::Loss;
 pub use scope::NamespaceDetails;
-use scope::{Dialog, Plan, Scope, words};
+use scope::{Dialog, Plan, Scope};
+pub use undo::UndoEffects;
 
-use crate::audit;
 use crate::link::namespace_path;
 use crate::model::{Figures, Service, Viewer};
 use crate::navigation::Tab;
@@ -106,43 +105,14 @@ pub fn resource_action(
     Some(preview(viewer, fields, dialog, Tab::Routes, Tab::Routes.path()))
 }
 
-/// Previews the undo of a change. `loss` describes the paths that it would open, and `rejection` is the API's error if
-/// it would fail. `unserved`: the namespaces that would lose their last node that serves.
+/// Previews the undo of a change.
 pub fn undo_action(
     viewer: &Viewer,
     entry: &AuditEntry,
-    loss: Option<Reason>,
-    rejection: Option<ApiError>,
-    unserved: &[&NamespaceName],
+    effects: UndoEffects,
     fields: &Fields,
 ) -> Option<Preview> {
-    let language = viewer.language;
-    let revision = entry.revision.filter(|_| entry.undoable)?;
-
-    // A namespace that the change has created stays.
-    let changes: Vec<_> = entry.changes.iter().filter(|it| it.kind != "namespace").cloned().collect();
-    let effect = language.of("These objects get back their earlier values.", "这些对象将恢复为之前的值。");
-    let opening = loss.map(|loss| Opening::new(loss, fields));
-    let mut request = Undo::new(revision);
-    request.allow_open = Opening::allowed(opening.as_ref());
-
-    let warning = |ns| {
-        say!(
-            language,
-            "{ns} will have no node that serves: requests may fail.",
-            "{ns} 将没有可用节点：请求可能会失败。"
-        )
-    };
-    let plan = Plan {
-        opening,
-        warnings: unserved.iter().map(warning).collect(),
-        effects: vec![effect.to_owned()],
-        diff: audit::reversal(language, &changes),
-        ..Plan::new(path::AUDIT_UNDO, &request, words(["undo", &revision.to_string()]))
-    };
-    let title = say!(language, "Undo revision {revision}", "撤销修订 {revision}");
-    let plan = rejection.map(Obstacle::Rejection).map_or(Ok(plan), Err);
-    let dialog = Dialog { title, fields: html! {}, plan };
+    let dialog = undo::dialog(viewer.language, entry, effects, fields)?;
     Some(preview(viewer, fields, dialog, Tab::History, Tab::History.path()))
 }
 

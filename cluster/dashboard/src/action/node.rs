@@ -1,13 +1,13 @@
 //! The weight and the draining of a node.
 
 use kenger_types::api::{NodeDrain, NodeWeight, path};
-use kenger_types::{Node, NodeId, NodeStatus, Weight};
+use kenger_types::{Node, NodeStatus, ServiceVersion, Weight};
 use maud::html;
 
 use super::conflict::ConflictCheck;
+use super::forecast::version;
 use super::obstacle::Obstacle;
-use super::scope::{Dialog, Plan, Scope, Weights, version, words};
-use crate::format::percent;
+use super::scope::{Dialog, Plan, Scope, words};
 use crate::model::ListedNode;
 
 impl Scope<'_> {
@@ -68,7 +68,8 @@ impl Scope<'_> {
                 "{address} 不接收请求，因为流量划分中没有它的版本。"
             );
         }
-        let [from, to] = [node.weight, weight].map(|weight| self.part_of(node, weight));
+        let [from, to] = [node.weight, weight]
+            .map(|weight| self.forecast(Some((node.id, weight))).of_node(language, node, weight));
         say!(
             language,
             "{address} gets {to} of the requests to {ns}; now it is {from}.",
@@ -116,22 +117,10 @@ impl Scope<'_> {
 
     pub(super) fn end_drain(&self) -> Option<Dialog> {
         let language = self.language;
-        let listed = self.node()?;
-        let node = &listed.node;
+        let node = &self.node()?.node;
         let address = node.host.authority(node.port);
 
-        let effect = match listed.is_down() {
-            true => say!(
-                language,
-                "{address} gets requests by its weight again, once it is online and healthy.",
-                "{address} 在线且健康后，重新按权重接收请求。"
-            ),
-            false => say!(
-                language,
-                "{address} gets requests by its weight again.",
-                "{address} 重新按权重接收请求。"
-            ),
-        };
+        let effect = say!(language, "{address} gets its weight back.", "{address} 将恢复原来的权重。");
         let plan = match node.draining_weight {
             Some(_) => Ok(Plan { effects: vec![effect], ..self.drain_plan(node, false) }),
             None => {
@@ -156,36 +145,6 @@ impl Scope<'_> {
         self.details.nodes.iter().find(|listed| listed.node.host.authority(listed.node.port) == address)
     }
 
-    /// Returns the percentage of the namespace's requests that a serving node gets with this weight. That is a range if
-    /// gateways may be in panic mode, which depends on their settings and on how the nodes fail.
-    fn part_of(&self, node: &Node, weight: Weight) -> String {
-        let changed = Some((node.id, weight));
-        let version = version(node);
-        let among = |weights: Weights| {
-            let of_version = weights.get(&version).copied().unwrap_or_default().max(1);
-            let part = self.parts(&weights).get(&version).copied().unwrap_or_default();
-            percent(part * f64::from(weight.get()) / of_version as f64)
-        };
-
-        let usual = among(self.serving_weights(changed));
-        let in_panic = among(self.online_weights(changed));
-        match self.may_panic(changed) && in_panic != usual {
-            true => say!(self.language, "{in_panic} to {usual}", "{in_panic} 到 {usual}"),
-            false => usual,
-        }
-    }
-
-    /// Half is the default of the gateways' `health_panic_percent`.
-    fn may_panic(&self, changed: Option<(NodeId, Weight)>) -> bool {
-        2 * self.total(&self.serving_weights(changed)) < self.total(&self.online_weights(changed))
-    }
-
-    /// Leaves out the versions that may not serve.
-    fn total(&self, weights: &Weights) -> u64 {
-        let may_serve = |version: &str| self.details.standings.of(version).may_serve();
-        weights.iter().filter(|(version, _)| may_serve(version.as_str())).map(|(_, weight)| weight).sum()
-    }
-
     /// Returns a warning if the nodes that serve cannot take the requests after this change.
     fn weight_warning(&self, listed: &ListedNode, weight: Weight) -> Option<String> {
         let language = self.language;
@@ -195,31 +154,29 @@ impl Scope<'_> {
         }
 
         let version = version(node);
-        let changed = Some((node.id, weight));
-        let serving = self.serving_weights(changed);
+        let after = self.forecast(Some((node.id, weight)));
         let is_leaving = weight == Weight::ZERO && node.weight != weight;
+        let may_serve = |(version, weight): (&ServiceVersion, &u64)| {
+            *weight > 0 && self.details.standings.of(version.as_str()).may_serve()
+        };
 
-        if is_leaving && self.total(&serving) == 0 {
+        if is_leaving && !after.serving.iter().any(may_serve) {
             return Some(say!(
                 language,
                 "No other node can serve: requests will fail, unless a draining node still responds.",
                 "没有其他可用节点：除非排空中的节点仍能响应，否则请求将会失败。"
             ));
         }
-        if is_leaving && serving.get(&version) == Some(&0) && !listed.is_down() {
-            let version = version.label();
-            return Some(say!(
-                language,
-                "No other node of {version} can take over: the other versions get its requests.",
-                "{version} 没有其他可用节点：它的请求将由其他版本处理。"
-            ));
-        }
-        self.may_panic(changed).then(|| {
-            say!(
-                language,
-                "Failing nodes will have most of the weight, so gateways may send them requests (panic mode).",
-                "故障节点将占大部分权重，网关可能会把请求发给它们（恐慌模式）。"
-            )
+        let empties_version = is_leaving && after.serving.get(&version) == Some(&0) && !listed.is_down();
+        let version = version.label();
+        after.risk_warning(language).or_else(|| {
+            empties_version.then(|| {
+                say!(
+                    language,
+                    "No other node of {version} can take over: the other versions get its requests.",
+                    "{version} 没有其他可用节点：它的请求将由其他版本处理。"
+                )
+            })
         })
     }
 }

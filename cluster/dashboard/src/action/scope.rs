@@ -1,23 +1,19 @@
 //! The data of an action, and what every action has.
 
-use std::collections::BTreeMap;
-
 use kenger_types::api::RolloutRequest;
 use kenger_types::policy::Policy;
 use kenger_types::standing::Standings;
 use kenger_types::version_check::VersionCheck;
-use kenger_types::{ApiError, NamespaceName, Node, NodeId, NodeStatus, ServiceVersion, Weight, traffic};
+use kenger_types::{ApiError, NamespaceName, Node, NodeId, ServiceVersion, Weight};
 use maud::Markup;
 use serde::Serialize;
 
 use super::fields::Fields;
+use super::forecast::Forecast;
 use super::obstacle::Obstacle;
 use super::opening::Opening;
 use crate::language::Language;
 use crate::model::{ListedNode, Service};
-
-/// The sum of the weights of each version's nodes.
-pub(super) type Weights = BTreeMap<ServiceVersion, u64>;
 
 /// What the actions on a namespace need to know besides its [`Service`].
 pub struct NamespaceDetails<'a> {
@@ -107,28 +103,9 @@ impl Scope<'_> {
         VersionCheck::new(nodes, self.service.namespace.split.as_ref().map(|split| &split.shares))
     }
 
-    /// Counts the nodes that serve: not those that are offline or failing. `changed`: a node that has another weight.
-    pub(super) fn serving_weights(&self, changed: Option<(NodeId, Weight)>) -> Weights {
-        let serving = self.details.nodes.iter().filter(|listed| !listed.is_down());
-        sum_weights(serving.map(|listed| &listed.node), changed)
-    }
-
-    /// As [`Self::serving_weights`], but also counts failing nodes, as the registry does.
-    pub(super) fn online_weights(&self, changed: Option<(NodeId, Weight)>) -> Weights {
-        sum_weights(self.nodes().filter(|node| node.status == NodeStatus::Online), changed)
-    }
-
-    /// Counts all nodes, as if they had recovered.
-    pub(super) fn registered_weights(&self) -> Weights {
-        sum_weights(self.nodes(), None)
-    }
-
-    /// Returns the percentage of the requests that each version gets if its nodes have these weights.
-    pub(super) fn parts(&self, weights: &Weights) -> BTreeMap<ServiceVersion, f64> {
-        let split = self.service.namespace.split.as_ref();
-        let requests = split.map_or_else(|| weights.clone(), |split| split.shares.requests(weights));
-        let all = requests.values().sum();
-        requests.into_iter().map(|(version, count)| (version, traffic::percent(count, all))).collect()
+    /// `changed`: a node that has another weight.
+    pub(super) fn forecast(&self, changed: Option<(NodeId, Weight)>) -> Forecast<'_> {
+        Forecast::new(&self.service.namespace, &self.details.nodes, changed)
     }
 }
 
@@ -136,22 +113,7 @@ pub(super) fn words<const N: usize>(words: [&str; N]) -> Vec<String> {
     words.map(str::to_owned).into()
 }
 
-fn sum_weights<'a>(nodes: impl Iterator<Item = &'a Node>, changed: Option<(NodeId, Weight)>) -> Weights {
-    let mut weights = Weights::new();
-    for node in nodes {
-        let weight = changed.filter(|(id, _)| *id == node.id).map_or(node.weight, |(_, weight)| weight);
-        *weights.entry(version(node)).or_default() += u64::from(weight.get());
-    }
-    weights
-}
-
 /// Returns the body of a request. It cannot fail, because all keys are strings.
 pub(super) fn json(body: &impl Serialize) -> String {
     serde_json::to_string(body).unwrap_or_default()
-}
-
-/// Returns the version of a node.
-pub(super) fn version(node: &Node) -> ServiceVersion {
-    // A registered version is valid.
-    node.metadata.version().unwrap_or_default().parse().unwrap_or_else(|_| ServiceVersion::none())
 }

@@ -4,16 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_types::api::{SplitClear, SplitSet, path};
 use kenger_types::name::version_label;
-use kenger_types::rollout::RolloutState;
 use kenger_types::split::OTHER_VERSIONS;
-use kenger_types::{Invalid, Node, NodeStatus, ServiceVersion, Share, Shares, traffic};
+use kenger_types::{Invalid, Node, NodeStatus, ServiceVersion, Share, Shares};
 use maud::html;
 
 use super::conflict::ConflictCheck;
 use super::fields::digest;
 use super::obstacle::Obstacle;
-use super::scope::{Dialog, Plan, Scope, Weights, words};
-use crate::format::{join, percent};
+use super::scope::{Dialog, Plan, Scope, words};
+use crate::format::join;
 use crate::language::Language;
 
 /// Fields with the share of a version begin with this.
@@ -81,7 +80,8 @@ impl Scope<'_> {
     /// Names the shares that no node serves.
     fn split_warnings(&self, shares: &Shares) -> Vec<String> {
         let language = self.language;
-        let serving = self.serving_weights(None).into_iter().filter(|(_, weight)| *weight > 0);
+        let after = self.forecast(None).with_shares(Some(shares));
+        let serving = after.serving.iter().filter(|(_, weight)| **weight > 0);
         let served: BTreeSet<_> =
             serving.filter_map(|(version, _)| shares.position(version.as_str())).collect();
         let receiving = shares.iter().enumerate().filter(|(_, (_, share))| *share > Share::NONE);
@@ -95,6 +95,10 @@ impl Scope<'_> {
                 "有流量的版本都没有可用节点：请求可能会失败。"
             )];
         }
+        if let Some(warning) = after.risk_warning(language) {
+            return vec![warning];
+        }
+
         let warning = |(_, (version, share)): (usize, (&ServiceVersion, Share))| {
             let version = label(language, version.as_str());
             say!(
@@ -109,46 +113,28 @@ impl Scope<'_> {
     pub(super) fn clear(&self) -> Dialog {
         let language = self.language;
         let ns = self.ns();
+        let stable_only =
+            self.details.stable.clone().and_then(|stable| Shares::with_rest(BTreeMap::new(), stable).ok());
+        let now = self.forecast(None);
+        let after = now.with_shares(stable_only.as_ref());
+
         let mut effects = Vec::new();
-        let mut warnings = Vec::new();
-
-        let [serving, registered] = match &self.details.stable {
-            Some(stable) => {
-                effects.push(say!(
-                    language,
-                    "{ns} has automatic rollouts, so all other versions stay on standby.",
-                    "{ns} 启用了自动发布，因此其他版本都保持待命。"
-                ));
-                [(); 2].map(|()| Weights::from([(stable.clone(), 1)]))
-            }
-            None => [self.serving_weights(None), self.registered_weights()],
-        };
-        let now = self.parts(&self.registered_weights());
-        for version in registered.keys() {
+        if stable_only.is_some() {
+            effects.push(say!(
+                language,
+                "{ns} has automatic rollouts, so all other versions stay on standby.",
+                "{ns} 启用了自动发布，因此其他版本都保持待命。"
+            ));
+        }
+        for version in after.versions().filter(|version| now.has_share(version)) {
             let label = version.label();
-            let is_withheld = now.get(version).is_some_and(|part| *part == 0.0);
-            let rollout = self.service.namespace.rollout.as_ref().filter(|it| it.to == *version);
-            let warning = |part: &str| release_warning(language, label, part, rollout.map(|it| it.state));
-
-            match (&part_of(&serving, version), &part_of(&registered, version)) {
-                (Some(part), _) if is_withheld => warnings.push(warning(part)),
-                (Some(part), _) => effects.push(say!(
-                    language,
-                    "{label}: {part} of the requests to {ns}",
-                    "{label}：{ns} {part} 的流量"
-                )),
-                (None, Some(part)) if is_withheld => {
-                    let warning = warning(part);
-                    warnings.push(say!(
-                        language,
-                        "Once its nodes recover: {warning}",
-                        "其节点恢复后：{warning}"
-                    ));
-                }
-                (None, _) => {}
-            }
+            effects.extend(after.of_version(language, version).map(|part| {
+                say!(language, "{label}: {part} of the requests to {ns}", "{label}：{ns} {part} 的流量")
+            }));
         }
 
+        let mut warnings = after.release_warnings(language, &now);
+        warnings.extend(after.risk_warning(language));
         let split = self.service.namespace.split.as_ref();
         if split.is_some_and(|split| split.sticky.is_some() || !split.rules.is_empty()) {
             let text = "The rules of the split, and its key for sticky users, are deleted, too.";
@@ -252,7 +238,7 @@ impl Scope<'_> {
             return shares;
         }
 
-        let weights = self.serving_weights(None);
+        let weights = self.forecast(None).serving;
         let all: u64 = weights.values().sum();
         let percent = |weight: u64| (weight * 100).checked_div(all).unwrap_or_default();
         // The largest one gets what rounding leaves over.
@@ -273,31 +259,6 @@ fn label(language: Language, version: &str) -> &str {
     }
 }
 
-/// Returns the percentage of the requests that a version gets without a split, unless it has no weight.
-fn part_of(weights: &Weights, version: &ServiceVersion) -> Option<String> {
-    let weight = weights.get(version).filter(|weight| **weight > 0)?;
-    Some(percent(traffic::percent(*weight, weights.values().sum())))
-}
-
-/// Warns that a version without requests gets this part of them. `rollout`: the state of the last rollout, if it was to it.
-fn release_warning(language: Language, label: &str, part: &str, rollout: Option<RolloutState>) -> String {
-    match rollout {
-        Some(RolloutState::RolledBack) => say!(
-            language,
-            "{label} failed and was rolled back, but will get {part} of the requests.",
-            "{label} 发布失败并已回滚，但将获得 {part} 的流量。"
-        ),
-        Some(RolloutState::Aborted) => say!(
-            language,
-            "The rollout of {label} was aborted, but it will get {part} of the requests.",
-            "{label} 的发布已中止，但它将获得 {part} 的流量。"
-        ),
-        _ => {
-            say!(language, "{label}, which gets no requests now: {part}", "{label}（目前不接收请求）：{part}")
-        }
-    }
-}
-
 /// Returns a version from the list of a service, which are all valid.
 fn version_of(name: &str) -> ServiceVersion {
     name.parse().unwrap_or_else(|_| ServiceVersion::none())
@@ -312,6 +273,7 @@ pub(super) fn number(share: Share) -> String {
 mod tests {
     use std::sync::Arc;
 
+    use kenger_types::rollout::RolloutState;
     use serde_json::{from_value, json};
 
     use super::*;

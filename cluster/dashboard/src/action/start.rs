@@ -6,13 +6,14 @@ use kenger_types::api::{RolloutRequest, path};
 use kenger_types::name::version_label;
 use kenger_types::rollout::{RolloutState, Steps};
 use kenger_types::split::OTHER_VERSIONS;
-use kenger_types::{ApiError, ServiceVersion, Share};
+use kenger_types::{ApiError, NodeStatus, ServiceVersion, Share};
 use maud::html;
 
 use super::conflict::ConflictCheck;
 use super::fields::digest;
+use super::forecast::{Forecast, version};
 use super::obstacle::Obstacle;
-use super::scope::{Dialog, Plan, Scope, version, words};
+use super::scope::{Dialog, Plan, Scope, words};
 use super::split::number;
 use crate::format::join;
 use crate::language::Language;
@@ -91,7 +92,9 @@ impl Scope<'_> {
 
     /// Returns the version with the most requests. Among equals, it is the winner of the last rollout, or else the oldest.
     fn old_version(&self) -> Option<ServiceVersion> {
-        let mut parts = self.parts(&self.online_weights(None));
+        // The registry counts failing nodes, too.
+        let online = self.details.nodes.iter().filter(|listed| listed.node.status == NodeStatus::Online);
+        let mut parts = Forecast::new(&self.service.namespace, online, None).nominal_parts();
         parts.retain(|version, _| Some(version.label()) != self.field("to"));
         let most = parts.values().copied().max_by(f64::total_cmp)?;
         parts.retain(|_, part| most.total_cmp(part) == Ordering::Equal);
@@ -207,9 +210,10 @@ impl Scope<'_> {
     /// Names the other versions that lose their requests.
     fn start_warning(&self, from: &ServiceVersion, to: &ServiceVersion) -> Option<String> {
         let language = self.language;
-        let parts = self.parts(&self.serving_weights(None));
-        let others = parts.iter().filter(|(version, part)| **part > 0.0 && ![from, to].contains(version));
-        let others: Vec<&str> = others.map(|(version, _)| version.label()).collect();
+        let now = self.forecast(None);
+        let others =
+            now.versions().filter(|it| ![from, to].contains(it) && now.of_version(language, it).is_some());
+        let others: Vec<&str> = others.map(ServiceVersion::label).collect();
 
         (!others.is_empty()).then(|| {
             let others = join(language, others);

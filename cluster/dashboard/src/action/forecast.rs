@@ -1,0 +1,212 @@
+//! How the requests to a namespace will be divided. All previews of weights and splits use it.
+//!
+//! Gateways avoid nodes that are down only while enough others serve. What they do then depends on their settings and on how the
+//! nodes fail, so a forecast gives both extremes.
+
+use std::collections::BTreeMap;
+
+use kenger_types::rollout::RolloutState;
+use kenger_types::{Namespace, Node, NodeId, ServiceVersion, Share, Shares, Weight, traffic};
+
+use crate::format::percent;
+use crate::language::Language;
+use crate::model::ListedNode;
+
+/// The sum of the weights of each version's nodes.
+pub(super) type Weights = BTreeMap<ServiceVersion, u64>;
+
+#[derive(Clone)]
+pub(super) struct Forecast<'a> {
+    namespace: &'a Namespace,
+    shares: Option<&'a Shares>,
+    /// Without the nodes that are offline or failing.
+    pub(super) serving: Weights,
+    registered: Weights,
+}
+
+impl<'a> Forecast<'a> {
+    /// `changed`: a node that has another weight.
+    pub(super) fn new(
+        namespace: &'a Namespace,
+        nodes: impl IntoIterator<Item = &'a ListedNode>,
+        changed: Option<(NodeId, Weight)>,
+    ) -> Self {
+        let mut serving = Weights::new();
+        let mut registered = Weights::new();
+        for listed in nodes {
+            let node = &listed.node;
+            let weight = changed.filter(|(id, _)| *id == node.id).map_or(node.weight, |(_, weight)| weight);
+            *registered.entry(version(node)).or_default() += u64::from(weight.get());
+            if !listed.is_down() {
+                *serving.entry(version(node)).or_default() += u64::from(weight.get());
+            }
+        }
+        Self { namespace, shares: namespace.split.as_ref().map(|split| &split.shares), serving, registered }
+    }
+
+    pub(super) fn with_shares(&self, shares: Option<&'a Shares>) -> Self {
+        Self { shares, ..self.clone() }
+    }
+
+    pub(super) fn versions(&self) -> impl Iterator<Item = &ServiceVersion> {
+        self.registered.keys()
+    }
+
+    pub(super) fn has_share(&self, version: &ServiceVersion) -> bool {
+        self.shares.is_none_or(|shares| shares.of(version.as_str()) > Share::NONE)
+    }
+
+    /// Returns whether a node with a weight and a share serves.
+    pub(super) fn is_served(&self) -> bool {
+        self.serving.iter().any(|(version, weight)| *weight > 0 && self.has_share(version))
+    }
+
+    /// Returns the percentage of the requests that a version gets, or its range. `None` if it gets none.
+    pub(super) fn of_version(&self, language: Language, version: &ServiceVersion) -> Option<String> {
+        let parts = self.extremes(|weights| self.part(weights, version));
+        (parts != [0.0; 2]).then(|| range(language, parts))
+    }
+
+    /// The same for a node that serves, and has this weight.
+    pub(super) fn of_node(&self, language: Language, node: &Node, weight: Weight) -> String {
+        let version = version(node);
+        let of_node = |weights: &Weights| {
+            let of_version = weights.get(&version).copied().unwrap_or_default().max(1);
+            self.part(weights, &version) * f64::from(weight.get()) / of_version as f64
+        };
+        range(language, self.extremes(of_node))
+    }
+
+    /// Returns the percentage of the requests that gateways may send to nodes that are down.
+    pub(super) fn risk(&self) -> f64 {
+        let serving = |version| self.serving.get(version).copied().unwrap_or_default();
+        let to_down = |(version, weight): (_, &u64)| {
+            self.part(&self.registered, version) * (weight - serving(version)) as f64
+                / (*weight).max(1) as f64
+        };
+        let at_worst: f64 = self.registered.iter().map(to_down).sum();
+
+        // Each share has its own panic mode, by default below half of its weight. A share without any node that serves moves to
+        // larger ones, unless it is that of a rollout's stable version.
+        let mut pools = BTreeMap::<Option<usize>, (u64, u64)>::new();
+        for (version, weight) in self.registered.iter().filter(|(version, _)| self.has_share(version)) {
+            let pool =
+                pools.entry(self.shares.and_then(|shares| shares.position(version.as_str()))).or_default();
+            *pool = (pool.0 + serving(version), pool.1 + weight);
+        }
+        let has_rollout = self.namespace.rollout.as_ref().is_some_and(|rollout| rollout.state.is_active());
+        let can_move = !has_rollout && at_worst <= 50.0;
+        let avoids_them = |(serving, all): &(u64, u64)| 2 * serving >= *all || (*serving == 0 && can_move);
+        if pools.values().all(avoids_them) { 0.0 } else { at_worst }
+    }
+
+    pub(super) fn risk_warning(&self, language: Language) -> Option<String> {
+        let risk = Some(self.risk()).filter(|risk| *risk > 0.0).map(percent)?;
+        Some(say!(
+            language,
+            "Too few nodes serve, so gateways may send up to {risk} of the requests to offline or failing ones (panic mode).",
+            "可用节点太少，网关可能会把最多 {risk} 的请求发给离线或故障的节点（恐慌模式）。"
+        ))
+    }
+
+    /// Warns of the versions that have a share here, but not `before`.
+    pub(super) fn release_warnings(&self, language: Language, before: &Self) -> Vec<String> {
+        let released =
+            self.versions().filter(|version| self.has_share(version) && !before.has_share(version));
+        let warning = |version: &ServiceVersion| {
+            let rollout = self.namespace.rollout.as_ref().filter(|it| it.to == *version).map(|it| it.state);
+            let with_part = |part: &str| release_warning(language, version.label(), part, rollout);
+            match self.of_version(language, version) {
+                Some(part) => with_part(&part),
+                None => {
+                    let warning = with_part(language.of("some", "一部分"));
+                    say!(language, "Once its nodes serve: {warning}", "其节点可用后：{warning}")
+                }
+            }
+        };
+        released.map(warning).collect()
+    }
+
+    /// Returns a figure if gateways avoid the nodes that are down, and if they do not.
+    fn extremes(&self, figure: impl Fn(&Weights) -> f64) -> [f64; 2] {
+        [&self.serving, if self.risk() > 0.0 { &self.registered } else { &self.serving }].map(figure)
+    }
+
+    /// Returns the percentage of the requests that each version gets if no node is avoided.
+    pub(super) fn nominal_parts(&self) -> BTreeMap<ServiceVersion, f64> {
+        self.versions().map(|version| (version.clone(), self.part(&self.registered, version))).collect()
+    }
+
+    fn part(&self, weights: &Weights, version: &ServiceVersion) -> f64 {
+        let requests = self.shares.map_or_else(|| weights.clone(), |shares| shares.requests(weights));
+        traffic::percent(requests.get(version).copied().unwrap_or_default(), requests.values().sum())
+    }
+}
+
+/// Returns the version of a node.
+pub(super) fn version(node: &Node) -> ServiceVersion {
+    // A registered version is valid.
+    node.metadata.version().unwrap_or_default().parse().unwrap_or_else(|_| ServiceVersion::none())
+}
+
+fn range(language: Language, [one, other]: [f64; 2]) -> String {
+    let [low, high] = [one.min(other), one.max(other)].map(percent);
+    if low == high { low } else { say!(language, "{low} to {high}", "{low} 到 {high}") }
+}
+
+/// Warns that a version without requests gets this part of them. `rollout`: the state of the last rollout, if it was to it.
+fn release_warning(language: Language, label: &str, part: &str, rollout: Option<RolloutState>) -> String {
+    match rollout {
+        Some(RolloutState::RolledBack) => say!(
+            language,
+            "{label} failed and was rolled back, but will get {part} of the requests.",
+            "{label} 发布失败并已回滚，但将获得 {part} 的流量。"
+        ),
+        Some(RolloutState::Aborted) => say!(
+            language,
+            "The rollout of {label} was aborted, but it will get {part} of the requests.",
+            "{label} 的发布已中止，但它将获得 {part} 的流量。"
+        ),
+        _ => say!(
+            language,
+            "{label}, which gets no requests now, will get {part} of the requests.",
+            "{label} 目前不接收请求，之后将获得 {part} 的流量。"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kenger_types::reason;
+
+    use super::*;
+    use crate::Health;
+    use crate::model::{example_node, example_rollout, example_service};
+
+    #[test]
+    fn a_share_is_exact_only_if_gateways_avoid_the_failing_nodes() {
+        let running = Some(RolloutState::Running);
+        for (healthy, failing, shares, rollout, of_v1, risk) in [
+            (&["v1"][..], &["v2"][..], None, None, "100%", 0.0),
+            (&["v1"], &["v2", "v2", "v2"], None, None, "25% to 100%", 75.0),
+            (&["v1"], &["v2"], Some([50, 50]), None, "100%", 0.0),
+            (&["v1"], &["v2"], Some([10, 90]), None, "10% to 100%", 90.0),
+            (&["v2"], &["v1"], Some([50, 50]), running, "0.0% to 50%", 50.0),
+            (&["v1", "v2"], &["v2", "v2", "v2"], Some([80, 20]), None, "80%", 15.0),
+            (&["v1"], &["v2", "v2"], Some([100, 0]), None, "100%", 0.0),
+        ] {
+            let mut nodes: Vec<_> =
+                (1..).zip([healthy, failing].concat()).map(|(id, it)| example_node(id, it)).collect();
+            for listed in &mut nodes[healthy.len()..] {
+                listed.health = Health::Failing { reason: reason::node_unreachable(), gateways: 1 };
+            }
+            let service = example_service(rollout.map(example_rollout));
+            let shares = shares.map(|[v1, v2]| serde_json::json!({"v1": v1, "v2": v2}));
+            let shares: Option<Shares> = shares.map(|shares| serde_json::from_value(shares).unwrap());
+
+            let forecast = Forecast::new(&service.namespace, &nodes, None).with_shares(shares.as_ref());
+            let part = forecast.of_version(Language::English, &"v1".parse().unwrap()).unwrap();
+            assert_eq!((part.as_str(), forecast.risk()), (of_v1, risk), "{failing:?} {shares:?}");
+        }
+    }
+}
