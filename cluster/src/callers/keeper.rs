@@ -108,9 +108,9 @@ impl CallerKeeper {
         let callers = self.shared.callers(ns);
         let mut ledgers = self.shared.ledgers.lock();
         let ledger = ledger(&mut ledgers, ns, rollout);
-        // A process can end before its first report.
-        reports.has_unreported_calls =
-            callers.has_unreported() || (callers.has_reporting() && ledger.is_empty());
+        // A process can be killed before it has reported an outcome.
+        let should_report = callers.has_reporting() || !ledger.is_empty();
+        reports.has_unreported_calls = callers.has_unreported() || (should_report && !ledger.has_outcomes());
         if callers.can_report() || !ledger.is_empty() {
             ledger.look(rollout, canary, reports);
         }

@@ -13,7 +13,6 @@ import subprocess
 import sys
 import threading
 import time
-from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
@@ -313,24 +312,45 @@ def test_a_forked_job_exits_although_its_report_hangs(site, monkeypatch):
 
 
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
-def test_killed_jobs_block_a_rollout_unless_they_flush(site, monkeypatch):
-    monkeypatch.setattr("kengerkit._exit.EXIT_TIMEOUT", LIMIT)
+def test_a_watchdog_exits_without_waiting_for_a_report(site, monkeypatch):
+    monkeypatch.setattr("kengerkit._exit.EXIT_TIMEOUT", 2 * LIMIT)
     site.serve()
     site.serve("v2")
     view = site.view()
     session = view.wait().session()
-    site.start_rollout(view, "--step-time", "1s")
+    site.start_rollout(view, "--manual")
 
-    def run_killed(finish):
-        run_forked(lambda: [session.get("/"), finish(), os.kill(os.getpid(), signal.SIGKILL)])
+    def job():
+        session.get("/")
+        threading.Thread(target=os._exit, args=(3,)).start()
+        time.sleep(LIMIT)
+        os.kill(os.getpid(), signal.SIGKILL)
 
-    for _ in range(3):
-        run_killed(view.flush)
-    eventually(site.counts, (3, 0, 0))
-    for calls in [4, 5, 6]:
-        run_killed(partial(eventually, site.counts, (calls, 0, 0)))
-    wait_until("the reason names the remedy", lambda: "flush()" in site.status()["rollouts"][0]["reason"])
-    assert site.status()["rollouts"][0]["state"] == "blocked"
+    monkeypatch.setattr("kengerkit.http.HttpClient.post", lambda *_, **__: threading.Event().wait())
+    assert run_forked(job) == 3
+
+
+def test_a_new_kind_of_failure_and_a_flush_are_reported_immediately(site, monkeypatch):
+    monkeypatch.setattr("kengerkit._calls.REPORT_INTERVAL", 10 * LIMIT)
+    monkeypatch.setattr("kengerkit._exit.EXIT_TIMEOUT", LIMIT)
+    site.serve()
+    site.serve("v2")
+    view = site.view()
+    site.start_rollout(view, "--manual")
+
+    def call(method, status):
+        with view.call(method) as call:
+            call.status = status
+
+    call("GET", 200)
+    view.flush()
+    eventually(site.counts, (1, 0, 0))
+    call("GET", 404)
+    eventually(site.counts, (2, 0, 1))
+    call("POST", 500)
+    eventually(site.counts, (3, 1, 1))
+    view.close()
+    view.flush()
 
 
 def test_the_registry_can_ask_for_fewer_reports(site, monkeypatch):
@@ -370,24 +390,6 @@ def test_reports_are_rare_and_have_nothing_of_a_request(site, monkeypatch):
 
     assert all(later[0] - earlier[0] >= 1 for earlier, later in zip(reports, reports[1:]))
     assert "secret" not in repr(reports)
-
-
-def test_an_idle_process_shows_that_it_lives(site, monkeypatch):
-    site.serve()
-    site.serve("v2")
-    view = site.view()
-    site.start_rollout(view, "--manual")
-    reports = []
-
-    def post(_self, _path, report, **_):
-        if report["ns"] == site.ns:
-            reports.append(report)
-
-    monkeypatch.setattr("kengerkit.http.HttpClient.post", post)
-    view.session().get("/")
-    wait_until("a later report is empty", lambda: any(not report["calls"] for report in reports[1:]))
-    view.flush()
-    eventually(lambda: [report["last"] for report in reports[-2:]], [False, True])
 
 
 def test_a_call_never_waits_for_a_state():

@@ -27,11 +27,6 @@ pub struct CallReport {
     pub process: ProcessId,
     /// Increases with each report of the process. A report counts only if this is higher than before.
     pub seq: u64,
-    /// Seconds since the process began.
-    pub uptime: u32,
-    /// The process expects to make no further call.
-    #[serde(default)]
-    pub last: bool,
     /// At most [`CallReport::GROUPS_MAX`].
     pub calls: Vec<CallGroup>,
 }

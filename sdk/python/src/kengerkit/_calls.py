@@ -4,7 +4,6 @@ import bisect
 import contextlib
 import itertools
 import logging
-import math
 import os
 import threading
 import time
@@ -16,7 +15,7 @@ from . import _exit, _handover
 from ._balancer import Node
 from ._failures import is_rejection
 from ._feed import Json
-from ._forks import new_thread, note_new_view, uptime
+from ._forks import new_thread, note_new_view
 from .http import HttpClient
 
 log = logging.getLogger("kengerkit")
@@ -31,8 +30,6 @@ GROUPS_MAX = 256
 ENDED_MAX = 100_000
 #: Minimum number of seconds between reports. The registry asks for more if many processes report.
 REPORT_INTERVAL = 1.0
-#: Seconds between the reports of an idle process. The leader takes 8 seconds of silence for its end.
-IDLE_INTERVAL = 3.0
 #: Seconds that all members get together. That outlasts an election.
 REPORT_TIMEOUT = 5.0
 #: Seconds without reports after a rejection, which usually means that the token may not report.
@@ -110,7 +107,7 @@ _reporters: dict[tuple[int, Optional[str], str, int], "Reporter"] = {}
 
 
 class Reporter:
-    """The calls of this process in one rollout. Callers take no lock: they only add to and remove from containers."""
+    """The calls of this process in one rollout. Callers never wait for its thread."""
 
     def __init__(self, http: HttpClient, namespace: str, rollout_id: int, look: Callable[[], ViewState]) -> None:
         #: Asks the view of the latest call.
@@ -121,9 +118,11 @@ class Reporter:
         self._pid = os.getpid()
         self._in_flight: dict[Call, tuple[_Group, float]] = {}
         self._ended: deque[_Group] = deque(maxlen=ENDED_MAX)
+        #: The kinds of failures so far, by version, method and outcome.
+        self._failures: set[tuple[str, str, str]] = set()
         self._interval = REPORT_INTERVAL
         self._is_exiting = False
-        #: Each is set when its last report has been sent.
+        #: Each is set after the next report.
         self._flushes: deque[threading.Event] = deque()
         self._is_urgent = threading.Event()
 
@@ -177,13 +176,18 @@ class Reporter:
             (step, version, method, *_), began_at = begun
             self._ended.append(_Group(step, version, method, outcome, call.status, _latency(began_at), call._rerouted))
 
+            # A new kind of failure is reported immediately, because a pool may kill its worker as soon as the job ends.
+            if outcome not in ("success", "redirect") and (version, method, outcome) not in self._failures:
+                self._failures.add((version, method, outcome))
+                self._is_urgent.set()
+
     def run(self) -> None:
         process = os.urandom(16).hex()
         report: Json = {"ns": self._namespace, "rollout": self._rollout_id, "process": process}
         sequence = itertools.count(1)
         paused_for = 0.0
-        # The first report does not wait for an outcome, because the process may not live long.
-        due_at = 0.0
+        # The first report connects, even if it has no call yet, so that one of a failure is quick.
+        is_first = True
 
         # A pooled socket may belong to another thread's event loop. A new one needs a handshake, as a new view does.
         self._http = self._http._with_own_connections()
@@ -194,14 +198,11 @@ class Reporter:
             flushes = [self._flushes.popleft() for _ in range(len(self._flushes))]
             view = self.look()
             is_ending = self._is_exiting or not view.is_open
-            is_last = is_ending or bool(flushes)
 
             calls = self._take()
-            is_due = calls or is_last or time.monotonic() >= due_at
-            if view.has_rollout and is_due and paused_for <= 0:
-                due_at = math.inf if is_last else time.monotonic() + IDLE_INTERVAL
-                details = {"seq": next(sequence), "uptime": max(int(uptime()), 0), "last": is_last, "calls": calls}
-                paused_for = self._send(report | details)
+            if view.has_rollout and (calls or is_first) and paused_for <= 0:
+                paused_for = self._send(report | {"seq": next(sequence), "calls": calls})
+            is_first = False
             for is_sent in flushes:
                 is_sent.set()
 

@@ -19,6 +19,7 @@ class _Awaited(NamedTuple):
 
 
 _awaited: dict[threading.Thread, _Awaited] = {}
+_exit_immediately = os._exit
 
 
 def await_at_exit(thread: threading.Thread, stop: Callable[[], None], *, at_os_exit: bool = False) -> None:
@@ -49,13 +50,15 @@ def _stop_all(*, is_os_exit: bool = False) -> None:
 @functools.cache
 def _wrap_os_exit() -> None:
     """The children of RQ, Celery and `multiprocessing` end with it, which skips `atexit`."""
-    exit_immediately = os._exit
+    global _exit_immediately
+    _exit_immediately = os._exit
+    os._exit = _stop_and_exit  # type: ignore[assignment]
 
-    @functools.wraps(exit_immediately)
-    def stop_and_exit(status: int) -> None:
-        try:
+
+def _stop_and_exit(status: int) -> None:
+    try:
+        # A job ends in the main thread. Any other is a watchdog, which must stop the program immediately.
+        if threading.current_thread() is threading.main_thread():
             _stop_all(is_os_exit=True)
-        finally:
-            exit_immediately(status)
-
-    os._exit = stop_and_exit  # type: ignore[assignment]
+    finally:
+        _exit_immediately(status)

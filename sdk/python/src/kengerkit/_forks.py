@@ -49,12 +49,6 @@ _sections: dict[object, _Section] = {}
 _view_started_at = -math.inf
 #: When the code of a thread has ended, by the kernel's id.
 _ended_at: dict[int, float] = {}
-_process_began_at = time.monotonic()
-
-
-def uptime() -> float:
-    """Returns the seconds since this process was forked, or has imported the package."""
-    return time.monotonic() - _process_began_at
 
 
 def note_new_view() -> None:
@@ -172,9 +166,8 @@ def _after_fork_in_parent() -> None:
 
 
 def _after_fork_in_child() -> None:
-    global _gate, _process_began_at
+    global _gate
     _gate = threading.RLock()
-    _process_began_at = time.monotonic()
     _sections.clear()
     _ended_at.clear()
 

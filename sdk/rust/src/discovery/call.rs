@@ -1,6 +1,6 @@
-//! Counts the calls of a view during a rollout, and reports them at most once a second.
+//! Counts the calls of a view during a rollout, and reports them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +11,11 @@ use kenger_types::rollout::Rollout;
 use kenger_types::{NamespaceName, Node, ProcessId, Revision};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::Client;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// Between the reports of an idle process. The leader takes 8 seconds of silence for its end.
-const IDLE_INTERVAL: Duration = Duration::from_secs(3);
 /// Outlasts an election.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a rejection, which usually means that the token may not report.
@@ -58,18 +56,12 @@ pub(super) struct CallCounter {
     client: Client,
     ns: NamespaceName,
     process: ProcessId,
-    created: Instant,
-    /// Locked while a report is sent, so that none overtakes another.
-    sent: tokio::sync::Mutex<Sent>,
+    /// The number of the last report. Locked while one is sent, so that none overtakes another.
+    seq: tokio::sync::Mutex<u64>,
     calls: Mutex<Calls>,
     begun: Notify,
-}
-
-#[derive(Debug, Default)]
-struct Sent {
-    seq: u64,
-    /// When the next report is due even without calls. `None` after a last one.
-    due: Option<Instant>,
+    /// A call has failed in a new way. That often ends the program, so the report does not wait.
+    failed: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -80,6 +72,8 @@ struct Calls {
     in_flight: HashMap<u64, (CallGroup, Instant)>,
     /// The calls since the last report. Each key stands for one call.
     ended: BTreeMap<CallGroup, u32>,
+    /// The kinds of failures in this rollout.
+    failures: BTreeSet<(Arm, Method, Outcome)>,
 }
 
 impl CallCounter {
@@ -89,10 +83,10 @@ impl CallCounter {
             client,
             ns,
             process,
-            created: Instant::now(),
-            sent: Default::default(),
+            seq: Default::default(),
             calls: Mutex::default(),
             begun: Notify::new(),
+            failed: Notify::new(),
         }
     }
 
@@ -130,45 +124,35 @@ impl CallCounter {
     fn end(&self, id: u64, status: Option<u16>) {
         let mut calls = self.calls.lock();
         if let Some((call, began)) = calls.in_flight.remove(&id) {
-            let outcome = Some(status.map_or(Outcome::NoResponse, Outcome::of_status));
-            let call = CallGroup { outcome, status, latency: CallGroup::latency_of(began.elapsed()), ..call };
-            *calls.ended.entry(call).or_default() += 1;
+            let outcome = status.map_or(Outcome::NoResponse, Outcome::of_status);
+            let latency = CallGroup::latency_of(began.elapsed());
+            let ended = CallGroup { outcome: Some(outcome), status, latency, ..call };
+            *calls.ended.entry(ended).or_default() += 1;
+
+            let has_failed = !matches!(outcome, Outcome::Success | Outcome::Redirect);
+            if has_failed && calls.failures.insert((call.version, call.method, outcome)) {
+                self.failed.notify_one();
+            }
         }
     }
 
-    /// Sleeps until the first call of a rollout. `active_rollout` reads the view.
+    /// Sleeps while there are no calls to report. `active_rollout` reads the view.
     pub(super) async fn keep_reporting(&self, active_rollout: impl Fn() -> Option<Revision>) -> Infallible {
         loop {
             self.begun.notified().await;
-            while let Some(pause) = self.report(&active_rollout, false).await {
-                sleep(pause).await;
+            while let Some(pause) = self.report(&active_rollout).await {
+                let _ = timeout(pause, self.failed.notified()).await;
             }
         }
     }
 
     /// Returns the time until the next report, or `None` if that waits for a call.
-    pub(super) async fn report(
-        &self,
-        active_rollout: impl Fn() -> Option<Revision>,
-        last: bool,
-    ) -> Option<Duration> {
-        let mut sent = self.sent.lock().await;
-        let (rollout, calls) = self.take(active_rollout)?;
-        if calls.is_empty() && !last && Instant::now() < sent.due? {
-            return Some(REPORT_INTERVAL);
-        }
-        *sent = Sent { seq: sent.seq + 1, due: (!last).then(|| Instant::now() + IDLE_INTERVAL) };
+    pub(super) async fn report(&self, active_rollout: impl Fn() -> Option<Revision>) -> Option<Duration> {
+        let mut seq = self.seq.lock().await;
+        let (rollout, calls) = self.take(active_rollout).filter(|(_, calls)| !calls.is_empty())?;
+        *seq += 1;
 
-        let uptime = self.created.elapsed().as_secs() as u32;
-        let report = CallReport {
-            ns: self.ns.clone(),
-            rollout,
-            process: self.process,
-            seq: sent.seq,
-            uptime,
-            last,
-            calls,
-        };
+        let report = CallReport { ns: self.ns.clone(), rollout, process: self.process, seq: *seq, calls };
         Some(match timeout(REPORT_TIMEOUT, self.client.report_calls(&report)).await {
             Ok(Ok(receipt)) => Duration::from_secs(receipt.interval_seconds.into()).max(REPORT_INTERVAL),
             Ok(Err(error)) if !error.is_retryable() => {

@@ -148,9 +148,9 @@ impl Discovery {
     }
 
     /// Reports the latest calls now, and takes at most a second. A program that exits without this loses its last calls, often with
-    /// the failure that ended it. The rollout does not advance while short-lived programs keep doing that.
+    /// the failure that ended it.
     pub async fn flush(&self) {
-        let report = self.calls.report(|| Some(self.view()?.active_rollout()?.id), true);
+        let report = self.calls.report(|| Some(self.view()?.active_rollout()?.id));
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, report).await;
     }
 

@@ -178,7 +178,7 @@ impl Pace<'_> {
             Some(Lack::Successes { counted, needed }) if age >= GRACE_SECONDS => {
                 (needed * u64::from(age)).checked_div(counted)?.try_into().ok()?
             }
-            Some(Lack::Outcomes | Lack::LastCalls) => return None,
+            Some(Lack::Outcomes) => return None,
             Some(_) => begun.last().map_or(Some(0), |step| step.seconds)?,
             None => 0,
         };

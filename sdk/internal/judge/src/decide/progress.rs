@@ -27,7 +27,6 @@ pub(crate) fn explain(analysis: &Analysis, lack: &Lack, seen: &Observation<'_>) 
             return (reason, reason::needs_more_successes(summary, needed - counted));
         }
         Lack::Outcomes => (reason::unreported_calls(seen.name), summary),
-        Lack::LastCalls => (reason::vanished_callers(seen.name), summary),
         Lack::Clients => (reason::few_clients(to), summary),
         Lack::Confidence => (reason::low_confidence(to, from), summary),
         Lack::Responses => (reason::many_in_flight(to), summary),

@@ -51,8 +51,6 @@ const FEW_COHORTS: usize = 20;
 /// A step lacks clients if, after this many sticky requests, the canary has less than this fraction of its share.
 const STICKY_REQUESTS_MIN: f64 = 20.0;
 const SHARE_USED_MIN: f64 = 1.0 / 3.0;
-/// Callers crash now and then. More vanished ones suggest jobs that always lose their last calls, however few these are.
-const VANISHED_MAX: usize = 2;
 
 /// The evidence that a step lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,8 +61,6 @@ pub(crate) enum Lack {
     Clients,
     /// Only checks are seen, although direct callers use the service.
     Outcomes,
-    /// So many callers have vanished that their last calls could hide a defect.
-    LastCalls,
     /// The confidence bound is still too high.
     Confidence,
     /// Too many requests are in flight.
@@ -131,9 +127,6 @@ pub(crate) fn lack(ledger: &Ledger, seen: &Observation<'_>) -> Option<Lack> {
     let is_waived = rollout.settings.quiet_ok || rollout.settings.manual || !options.queries.is_empty();
     if seen.reports.has_unreported_calls && !ledger.has_clients() && !is_waived {
         return Some(Lack::Outcomes);
-    }
-    if seen.reports.vanished_callers > VANISHED_MAX && !is_waived {
-        return Some(Lack::LastCalls);
     }
 
     match test.traffic() {

@@ -19,14 +19,10 @@ use crate::{Arm, DEAD_SECONDS, add_example};
 pub(crate) const CALLERS: ProcessId = ProcessId(u128::MAX);
 /// The reports of further processes are dropped.
 const PROCESSES_MAX: usize = 20_000;
-/// A process reports every few seconds, except during an election. After this time, it has probably ended.
+/// A process with a call in flight reports every few seconds, except during an election. After this time, it has probably ended.
 const SILENT_SECONDS: u32 = 8;
 /// A process is remembered for this long after its last report, so that a retry counts once.
 const REMEMBERED_SECONDS: u32 = 30;
-/// The same if it owes a report. It counts as vanished for a minute.
-const OWING_SECONDS: u32 = SILENT_SECONDS + 60;
-/// A process that has lived longer is no job, and what it loses at its end is a small part of its calls.
-const JOB_SECONDS: u32 = 300;
 
 /// The direct calls of one rollout. The leader sends it to the other members, so that the evidence outlasts a failover.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -35,8 +31,6 @@ pub struct CallLedger {
     step: u8,
     /// The number of looks in that step.
     seconds: u32,
-    /// The same in the rollout.
-    age: u32,
     ended: Sums,
     processes: BTreeMap<ProcessId, Process>,
     startup: Startup,
@@ -59,9 +53,6 @@ struct Process {
     seq: u64,
     /// The number of looks since its last report.
     silence: u32,
-    /// It may be a job that began during the rollout, and has not sent its last report. Jobs that keep ending without one
-    /// lose the same part of their calls each time.
-    owes_report: bool,
     in_flight: Vec<CallGroup>,
 }
 
@@ -78,7 +69,6 @@ impl CallLedger {
             rollout: rollout.id,
             step: rollout.step,
             seconds: 0,
-            age: 0,
             ended: Sums::default(),
             processes: BTreeMap::new(),
             startup: Startup::default(),
@@ -90,7 +80,11 @@ impl CallLedger {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.ended.steps.is_empty() && self.processes.is_empty()
+        !self.has_outcomes() && self.processes.is_empty()
+    }
+
+    pub fn has_outcomes(&self) -> bool {
+        !self.ended.steps.is_empty()
     }
 
     /// Includes those that have just ended.
@@ -119,16 +113,13 @@ impl CallLedger {
             }
         }
 
-        let owes_report = report.uptime <= self.age.min(JOB_SECONDS) && !report.last;
-        self.processes
-            .insert(report.process, Process { seq: report.seq, silence: 0, owes_report, in_flight });
+        self.processes.insert(report.process, Process { seq: report.seq, silence: 0, in_flight });
     }
 
     /// Adds all calls so far to the reports of gateways. Must be called once a second.
     pub fn look(&mut self, rollout: &Rollout, canary: &[OnlineNode], reports: &mut StepReports) {
         let is_same_step = std::mem::replace(&mut self.step, rollout.step) == rollout.step;
         self.seconds = if is_same_step { self.seconds.saturating_add(1) } else { 1 };
-        self.age = self.age.saturating_add(1);
         self.age_processes();
         self.startup.look(rollout, canary).iter().for_each(|group| self.ended.add(group));
 
@@ -139,8 +130,6 @@ impl CallLedger {
         report.cohorts.extend(sums.cohort(self.step));
         report.paths = sums.methods.into_values().collect();
         reports.calls = Some(report);
-        let silent = self.processes.values().filter(|it| it.owes_report && it.silence > SILENT_SECONDS);
-        reports.vanished_callers = silent.count();
         reports.is_canary_starting = self.startup.has_excused;
     }
 
@@ -157,7 +146,7 @@ impl CallLedger {
                 }
             }
 
-            process.silence <= if process.owes_report { OWING_SECONDS } else { REMEMBERED_SECONDS }
+            process.silence <= REMEMBERED_SECONDS
         });
     }
 }

@@ -24,8 +24,6 @@ pub struct StepReports {
     pub calls: Option<StepReport>,
     /// A new node of the canary has refused direct calls, which does not count yet.
     pub is_canary_starting: bool,
-    /// The short-lived processes that have fallen silent without a last report in the past minute.
-    pub vanished_callers: usize,
     /// Some direct callers report nothing.
     pub has_unreported_calls: bool,
     /// The number of gateways that find a node unhealthy.

@@ -78,15 +78,8 @@ impl Traffic for Callers {
 
             process.seq += 1;
             let ns = "web".parse().unwrap();
-            let report = CallReport {
-                ns,
-                rollout: rollout.id,
-                process: process.id,
-                seq: process.seq,
-                uptime: *now,
-                last: false,
-                calls: groups,
-            };
+            let report =
+                CallReport { ns, rollout: rollout.id, process: process.id, seq: process.seq, calls: groups };
             let deliveries = if random.f64() < 2.0 * workload.unreliability { 2 * random.u8(..2) } else { 1 };
             (0..deliveries).for_each(|_| calls.as_mut().unwrap().record(rollout, &report));
         }
@@ -226,50 +219,6 @@ fn a_new_node_has_time_to_listen() {
     assert_eq!(half_dead.run(30), RolledBack, "{half_dead}");
 }
 
-/// Starts a job at each interval. Each sends one report.
-fn run_jobs(world: &mut World<Callers>, jobs: u32, interval_seconds: u32, uptime: u32, last: bool) {
-    for _ in 0..jobs {
-        let process = ProcessId(world.random.u128(..));
-        let report = CallReport { process, uptime, last, calls: Vec::new(), ..hanging_report(world, 1, 0) };
-        world.calls.as_mut().unwrap().record(&world.rollout, &report);
-        world.run(interval_seconds);
-    }
-}
-
-#[test]
-fn jobs_that_keep_ending_without_a_last_report_hold_a_rollout_however_busy_it_is() {
-    let mut world = world(200, 1, Service::Fast, Defect::None, 1);
-    world.rollout.steps = "25,100".parse().unwrap();
-
-    run_jobs(&mut world, 40, 10, 0, false);
-    assert_eq!((world.rollout.state, world.rollout.step), (Blocked, 1), "{world}");
-    assert!(world.rollout.reason.contains("flush()"), "{world}");
-
-    run_jobs(&mut world, 90, 10, 0, true);
-    assert_eq!(world.rollout.state, Done, "{world}");
-}
-
-#[test]
-fn other_callers_that_are_killed_block_no_rollout() {
-    let start = || {
-        let mut world = world(10, 1, Service::Fast, Defect::None, 1);
-        world.rollout.steps = "25,100".parse().unwrap();
-        world
-    };
-
-    for (interval_seconds, uptime) in [(1, 2 * HOUR), (1, 400), (40, 0)] {
-        let mut world = start();
-        run_jobs(&mut world, 900 / interval_seconds, interval_seconds, uptime, false);
-        assert_eq!(world.rollout.state, Done, "{world}");
-    }
-
-    let mut all_workers = start();
-    all_workers.run(30);
-    run_jobs(&mut all_workers, 50, 0, 0, false);
-    while all_workers.run(1) == Running {}
-    assert_eq!(all_workers.rollout.state, Done, "{all_workers}");
-}
-
 #[test]
 fn quiet_ok_releases_nothing_whose_health_nobody_checks() {
     let mut world = world(0, 1, Service::Fast, Defect::None, 1);
@@ -314,8 +263,6 @@ fn hanging_report(world: &World<Callers>, seq: u64, seconds: u64) -> CallReport 
         rollout: world.rollout.id,
         process: ProcessId(seconds.into()),
         seq,
-        uptime: 0,
-        last: false,
         calls,
     }
 }

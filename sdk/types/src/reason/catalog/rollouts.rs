@@ -45,11 +45,6 @@ reasons! {
          `kengerctl rollout promote {ns}`, or start the rollout with `--quiet-ok`",
         "{ns} 有不上报结果的直连调用方，且网关没有看到客户端请求，无法证明这些调用正常；请改用 SDK 的 `session()` 或 `call()` \
          并使用 `register` 令牌，或添加 `--query`，或用 `kengerctl rollout promote {ns}` 逐阶段推进，或在发布时加上 `--quiet-ok`";
-    vanished_callers(ns: Text)
-        "short-lived callers of {ns} have ended without a last report in the past minute, so failed calls may be missing; if that \
-         continues, call the view's `flush()` at the end of each job, or end each step with `kengerctl rollout promote {ns}`",
-        "过去一分钟内，{ns} 有短暂运行的调用方未做最后一次上报就已结束，失败的调用可能被遗漏；如果持续如此，请在每个任务结束时调用视图的 `flush()`，\
-         或用 `kengerctl rollout promote {ns}` 逐阶段推进";
     few_clients(to: Text) "hardly any client uses {to}", "几乎没有客户端使用 {to}";
     low_confidence(to: Text, from: Text)
         "more requests are needed to show that {to} is not worse than {from}",

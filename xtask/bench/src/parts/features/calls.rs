@@ -91,7 +91,8 @@ impl Callers {
             json!({"step": 1, "version": version, "method": "GET", "outcome": "success", "status": 200, "latency": 1, "count": 1})
         });
         let id = ProcessId(process as u128);
-        let body = json!({"ns": "web", "rollout": self.rollout, "process": id, "seq": self.reports, "uptime": 3600, "calls": calls});
+        let body =
+            json!({"ns": "web", "rollout": self.rollout, "process": id, "seq": self.reports, "calls": calls});
         caller.seconds_left = post(&mut caller.connection, self.member, &body.to_string())?.interval_seconds;
         Ok(())
     }
