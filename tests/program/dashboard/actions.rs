@@ -147,7 +147,7 @@ async fn a_dialog_warns_of_what_failing_nodes_will_get() {
     dashboard.register("web", service.failing.port(), "v2").await;
     dashboard.cluster.json("split set web v1=100 v2=0").await;
     dashboard.open_dialog("ns/web", "Remove the split").await;
-    browser.until("dialog li.bad", "v2, which gets no requests now, will get").await;
+    browser.until("dialog li.bad", "v2, which has no share now, will get").await;
     browser.until("dialog", "up to 75% of the requests to offline or failing").await;
 
     dashboard.open_dialog("ns/web", "Split the traffic").await;
@@ -158,13 +158,14 @@ async fn a_dialog_warns_of_what_failing_nodes_will_get() {
 
     dashboard.cluster.json("split set web v1=100 v2=0").await;
     dashboard.open_dialog("history", "Undo").await;
-    browser.until("dialog li.bad", "v2, which gets no requests now, will get").await;
+    browser.until("dialog li.bad", "v2, which has no share now, will get").await;
 
     dashboard.cluster.json(&format!("node drain web {failing}")).await;
-    dashboard.open_dialog("ns/web?q=draining", "End draining").await;
-    browser.until("dialog", "gets its weight back").await;
     dashboard.open_dialog("ns/web", "Remove the split").await;
-    browser.until("dialog li.bad", "Once its nodes serve: v2").await;
+    browser.until("dialog li.bad", "will get requests once its nodes serve").await;
+    browser.confirm("Remove the split of web").await;
+    dashboard.open_dialog("ns/web?q=draining", "End draining").await;
+    browser.until("dialog li.bad", "up to 75% of the requests").await;
 }
 
 #[tokio::test]

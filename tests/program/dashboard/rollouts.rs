@@ -52,6 +52,9 @@ async fn the_last_promotion_completes_the_rollout() {
     browser.click("#rollouts a", "Complete").await;
     browser.confirm("Complete the rollout").await;
     browser.until("#rollouts", "done, v2 has replaced v1").await;
+
+    dashboard.open_dialog("ns/web?q=127.0.0.1:2", "Drain").await;
+    browser.until("dialog li.bad", "keeps getting the requests until it stops").await;
 }
 
 #[tokio::test]

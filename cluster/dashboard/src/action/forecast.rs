@@ -15,6 +15,16 @@ use crate::model::ListedNode;
 /// The sum of the weights of each version's nodes.
 pub(super) type Weights = BTreeMap<ServiceVersion, u64>;
 
+/// The nodes that divide one share, or all nodes if there is no split.
+#[derive(Default)]
+struct Pool {
+    /// In percent of the requests.
+    part: f64,
+    weight: u64,
+    /// The weight of those that are offline or failing.
+    down: u64,
+}
+
 #[derive(Clone)]
 pub(super) struct Forecast<'a> {
     namespace: &'a Namespace,
@@ -79,25 +89,23 @@ impl<'a> Forecast<'a> {
 
     /// Returns the percentage of the requests that gateways may send to nodes that are down.
     pub(super) fn risk(&self) -> f64 {
-        let serving = |version| self.serving.get(version).copied().unwrap_or_default();
-        let to_down = |(version, weight): (_, &u64)| {
-            self.part(&self.registered, version) * (weight - serving(version)) as f64
-                / (*weight).max(1) as f64
-        };
-        let at_worst: f64 = self.registered.iter().map(to_down).sum();
-
-        // Each share has its own panic mode, by default below half of its weight. A share without any node that serves moves to
-        // larger ones, unless it is that of a rollout's stable version.
-        let mut pools = BTreeMap::<Option<usize>, (u64, u64)>::new();
-        for (version, weight) in self.registered.iter().filter(|(version, _)| self.has_share(version)) {
-            let pool =
-                pools.entry(self.shares.and_then(|shares| shares.position(version.as_str()))).or_default();
-            *pool = (pool.0 + serving(version), pool.1 + weight);
+        let mut pools = BTreeMap::<Option<usize>, Pool>::new();
+        for (version, weight) in self.registered.iter().filter(|(_, weight)| **weight > 0) {
+            let position = self.shares.and_then(|shares| shares.position(version.as_str()));
+            let pool = pools.entry(position).or_default();
+            pool.part += self.part(&self.registered, version);
+            pool.weight += weight;
+            pool.down += weight - self.serving.get(version).copied().unwrap_or_default();
         }
+
+        // Half is the default of the gateways' `health_panic_percent`.
+        let in_panic = || pools.values().filter(|pool| 2 * pool.down > pool.weight);
+        // Healthy pools take over if their shares are at least as large, but never from the stable version of a rollout.
         let has_rollout = self.namespace.rollout.as_ref().is_some_and(|rollout| rollout.state.is_active());
-        let can_move = !has_rollout && at_worst <= 50.0;
-        let avoids_them = |(serving, all): &(u64, u64)| 2 * serving >= *all || (*serving == 0 && can_move);
-        if pools.values().all(avoids_them) { 0.0 } else { at_worst }
+        if !has_rollout && in_panic().map(|pool| pool.part).sum::<f64>() <= 50.0 {
+            return 0.0;
+        }
+        in_panic().map(|pool| pool.part * pool.down as f64 / pool.weight as f64).sum()
     }
 
     pub(super) fn risk_warning(&self, language: Language) -> Option<String> {
@@ -115,14 +123,13 @@ impl<'a> Forecast<'a> {
             self.versions().filter(|version| self.has_share(version) && !before.has_share(version));
         let warning = |version: &ServiceVersion| {
             let rollout = self.namespace.rollout.as_ref().filter(|it| it.to == *version).map(|it| it.state);
-            let with_part = |part: &str| release_warning(language, version.label(), part, rollout);
-            match self.of_version(language, version) {
-                Some(part) => with_part(&part),
-                None => {
-                    let warning = with_part(language.of("some", "一部分"));
-                    say!(language, "Once its nodes serve: {warning}", "其节点可用后：{warning}")
-                }
-            }
+            let effect = match self.of_version(language, version) {
+                Some(part) => say!(language, "will get {part} of the requests", "将获得 {part} 的流量"),
+                None => language
+                    .of("will get requests once its nodes serve", "在其节点可用后将接收请求")
+                    .to_owned(),
+            };
+            release_warning(language, version.label(), &effect, rollout)
         };
         released.map(warning).collect()
     }
@@ -154,23 +161,27 @@ fn range(language: Language, [one, other]: [f64; 2]) -> String {
     if low == high { low } else { say!(language, "{low} to {high}", "{low} 到 {high}") }
 }
 
-/// Warns that a version without requests gets this part of them. `rollout`: the state of the last rollout, if it was to it.
-fn release_warning(language: Language, label: &str, part: &str, rollout: Option<RolloutState>) -> String {
+/// Warns of the `effect` on a version without requests. `rollout`: the state of the last rollout, if it was to it.
+fn release_warning(language: Language, label: &str, effect: &str, rollout: Option<RolloutState>) -> String {
     match rollout {
-        Some(RolloutState::RolledBack) => say!(
-            language,
-            "{label} failed and was rolled back, but will get {part} of the requests.",
-            "{label} 发布失败并已回滚，但将获得 {part} 的流量。"
-        ),
-        Some(RolloutState::Aborted) => say!(
-            language,
-            "The rollout of {label} was aborted, but it will get {part} of the requests.",
-            "{label} 的发布已中止，但它将获得 {part} 的流量。"
-        ),
+        Some(RolloutState::RolledBack) => {
+            say!(
+                language,
+                "{label} failed and was rolled back, but {effect}.",
+                "{label} 发布失败并已回滚，但{effect}。"
+            )
+        }
+        Some(RolloutState::Aborted) => {
+            say!(
+                language,
+                "The rollout of {label} was aborted, but it {effect}.",
+                "{label} 的发布已中止，但它{effect}。"
+            )
+        }
         _ => say!(
             language,
-            "{label}, which gets no requests now, will get {part} of the requests.",
-            "{label} 目前不接收请求，之后将获得 {part} 的流量。"
+            "{label}, which has no share now, {effect}.",
+            "{label} 目前没有流量比例，但{effect}。"
         ),
     }
 }
@@ -192,7 +203,8 @@ mod tests {
             (&["v1"], &["v2"], Some([50, 50]), None, "100%", 0.0),
             (&["v1"], &["v2"], Some([10, 90]), None, "10% to 100%", 90.0),
             (&["v2"], &["v1"], Some([50, 50]), running, "0.0% to 50%", 50.0),
-            (&["v1", "v2"], &["v2", "v2", "v2"], Some([80, 20]), None, "80%", 15.0),
+            (&["v1", "v2"], &["v2", "v2", "v2"], Some([80, 20]), None, "80%", 0.0),
+            (&["v1", "v2"], &["v2", "v2", "v2"], Some([20, 80]), None, "20%", 60.0),
             (&["v1"], &["v2", "v2"], Some([100, 0]), None, "100%", 0.0),
         ] {
             let mut nodes: Vec<_> =

@@ -26,7 +26,7 @@ impl Scope<'_> {
             let command = words(["node", "weight", self.ns().as_str(), &address, &weight.get().to_string()]);
             Plan {
                 effects: vec![self.weight_effect(listed, weight), self.after_restart(weight)],
-                warnings: self.weight_warning(listed, weight).into_iter().collect(),
+                warnings: self.weight_warning(listed, weight, false).into_iter().collect(),
                 has_conflict: check.has_conflict(),
                 ..Plan::new(path::NODE_WEIGHT, &body, command)
             }
@@ -108,7 +108,7 @@ impl Scope<'_> {
             ))),
             None => Ok(Plan {
                 effects: vec![effect],
-                warnings: self.weight_warning(listed, Weight::ZERO).into_iter().collect(),
+                warnings: self.weight_warning(listed, Weight::ZERO, true).into_iter().collect(),
                 ..self.drain_plan(node, true)
             }),
         };
@@ -122,7 +122,11 @@ impl Scope<'_> {
 
         let effect = say!(language, "{address} gets its weight back.", "{address} 将恢复原来的权重。");
         let plan = match node.draining_weight {
-            Some(_) => Ok(Plan { effects: vec![effect], ..self.drain_plan(node, false) }),
+            Some(weight) => Ok(Plan {
+                effects: vec![effect],
+                warnings: self.forecast(Some((node.id, weight))).risk_warning(language).into_iter().collect(),
+                ..self.drain_plan(node, false)
+            }),
             None => {
                 Err(Obstacle::Notice(say!(language, "{address} is not draining.", "{address} 不在排空中。")))
             }
@@ -146,7 +150,7 @@ impl Scope<'_> {
     }
 
     /// Returns a warning if the nodes that serve cannot take the requests after this change.
-    fn weight_warning(&self, listed: &ListedNode, weight: Weight) -> Option<String> {
+    fn weight_warning(&self, listed: &ListedNode, weight: Weight, is_drain: bool) -> Option<String> {
         let language = self.language;
         let node = &listed.node;
         if node.held || node.status == NodeStatus::Offline {
@@ -167,6 +171,15 @@ impl Scope<'_> {
                 "没有其他可用节点：除非排空中的节点仍能响应，否则请求将会失败。"
             ));
         }
+        // A version on standby takes over from a node with weight 0, but not from one that is draining.
+        if is_drain && is_leaving && !after.is_served() {
+            return Some(say!(
+                language,
+                "No other node with a share can serve: this one keeps getting the requests until it stops.",
+                "有流量的版本没有其他可用节点：在它停止之前，请求仍会发给它。"
+            ));
+        }
+
         let empties_version = is_leaving && after.serving.get(&version) == Some(&0) && !listed.is_down();
         let version = version.label();
         after.risk_warning(language).or_else(|| {

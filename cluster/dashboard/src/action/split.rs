@@ -289,7 +289,7 @@ mod tests {
         for (state, text) in [
             (RolloutState::RolledBack, "v2 failed and was rolled back, but will get 33"),
             (RolloutState::Aborted, "The rollout of v2 was aborted"),
-            (RolloutState::Done, "v2, which gets no requests now"),
+            (RolloutState::Done, "v2, which has no share now"),
         ] {
             let mut service = example_service(Some(example_rollout(state)));
             service.namespace.split = Some(Arc::new(from_value(split.clone()).unwrap()));
@@ -302,7 +302,7 @@ mod tests {
 
             let warnings = scope.clear().plan.unwrap().warnings;
             assert!(warnings[0].starts_with(text), "{warnings:?}");
-            assert!(warnings[1].starts_with("v3, which gets no requests now"), "{warnings:?}");
+            assert!(warnings[1].starts_with("v3, which has no share now"), "{warnings:?}");
         }
     }
 }
