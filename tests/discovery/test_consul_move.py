@@ -31,7 +31,7 @@ def test_keys_move_in_and_back(own_cluster, tmp_path):
     move_in, *_, move_back = re.findall(r"```sh\n(.*?)```", MANUAL, re.DOTALL)
 
     token, *_, summary = sh(move_in).splitlines()
-    assert summary == "3 added, 0 replaced, 0 unchanged"
+    assert re.fullmatch(r"3 added, 0 replaced, 0 unchanged \(revision \d+\)", summary)
 
     sh("consul kv delete -recurse ''")
     sh(move_back.replace("TOKEN", token))
