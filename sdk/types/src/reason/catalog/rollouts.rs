@@ -41,10 +41,11 @@ reasons! {
         "{reason}；没有网关检查节点的健康状况时，`--quiet-ok` 不起作用";
     unreported_calls(ns: Text)
         "{ns} has direct callers that report no outcomes, and no gateway sees client requests, so nothing shows that their calls \
-         work; make the calls with the SDK's `session()` or `call()` and a `register` token, add a `--query`, end each step with \
-         `kengerctl rollout promote {ns}`, or start the rollout with `--quiet-ok`",
+         work; make the calls with the SDK's `session()` or `call()` and a `register` token (and `flush()` in a job that is killed), \
+         add a `--query`, end each step with `kengerctl rollout promote {ns}`, or start the rollout with `--quiet-ok`",
         "{ns} 有不上报结果的直连调用方，且网关没有看到客户端请求，无法证明这些调用正常；请改用 SDK 的 `session()` 或 `call()` \
-         并使用 `register` 令牌，或添加 `--query`，或用 `kengerctl rollout promote {ns}` 逐阶段推进，或在发布时加上 `--quiet-ok`";
+         并使用 `register` 令牌（会被杀死的任务还要调用 `flush()`），或添加 `--query`，\
+         或用 `kengerctl rollout promote {ns}` 逐阶段推进，或在发布时加上 `--quiet-ok`";
     few_clients(to: Text) "hardly any client uses {to}", "几乎没有客户端使用 {to}";
     low_confidence(to: Text, from: Text)
         "more requests are needed to show that {to} is not worse than {from}",
