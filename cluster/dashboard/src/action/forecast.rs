@@ -25,13 +25,38 @@ struct Pool {
     down: u64,
 }
 
-#[derive(Clone)]
 pub(super) struct Forecast<'a> {
     namespace: &'a Namespace,
     shares: Option<&'a Shares>,
     /// Without the nodes that are offline or failing.
-    pub(super) serving: Weights,
-    registered: Weights,
+    pub(super) serving: Division,
+    pub(super) registered: Division,
+    /// The percentage of the requests that gateways may send to nodes that are down.
+    pub(super) risk: f64,
+}
+
+/// How the requests are divided if gateways use a set of nodes.
+pub(super) struct Division {
+    pub(super) weights: Weights,
+    /// The percentage of the requests that each version gets.
+    pub(super) parts: BTreeMap<ServiceVersion, f64>,
+}
+
+impl Division {
+    fn new(weights: Weights, shares: Option<&Shares>) -> Self {
+        let requests = shares.map_or_else(|| weights.clone(), |shares| shares.requests(&weights));
+        let all = requests.values().sum();
+        let parts = requests.into_iter().map(|(version, count)| (version, traffic::percent(count, all)));
+        Self { weights, parts: parts.collect() }
+    }
+
+    fn weight(&self, version: &ServiceVersion) -> u64 {
+        self.weights.get(version).copied().unwrap_or_default()
+    }
+
+    fn part(&self, version: &ServiceVersion) -> f64 {
+        self.parts.get(version).copied().unwrap_or_default()
+    }
 }
 
 impl<'a> Forecast<'a> {
@@ -51,15 +76,43 @@ impl<'a> Forecast<'a> {
                 *serving.entry(version(node)).or_default() += u64::from(weight.get());
             }
         }
-        Self { namespace, shares: namespace.split.as_ref().map(|split| &split.shares), serving, registered }
+        Self::divide(namespace, namespace.split.as_ref().map(|split| &split.shares), serving, registered)
     }
 
     pub(super) fn with_shares(&self, shares: Option<&'a Shares>) -> Self {
-        Self { shares, ..self.clone() }
+        Self::divide(self.namespace, shares, self.serving.weights.clone(), self.registered.weights.clone())
+    }
+
+    fn divide(
+        namespace: &'a Namespace,
+        shares: Option<&'a Shares>,
+        serving: Weights,
+        registered: Weights,
+    ) -> Self {
+        let serving = Division::new(serving, shares);
+        let registered = Division::new(registered, shares);
+
+        let mut pools = BTreeMap::<Option<usize>, Pool>::new();
+        for (version, weight) in &registered.weights {
+            let pool = pools.entry(shares.and_then(|shares| shares.position(version.as_str()))).or_default();
+            pool.part += registered.part(version);
+            pool.weight += weight;
+            pool.down += weight - serving.weight(version);
+        }
+
+        // Half is the default of the gateways' `health_panic_percent`.
+        let in_panic = || pools.values().filter(|pool| 2 * pool.down > pool.weight);
+        // Healthy pools take over if their shares are at least as large, but never from the stable version of a rollout.
+        let has_rollout = namespace.rollout.as_ref().is_some_and(|rollout| rollout.state.is_active());
+        let risk = match has_rollout || in_panic().map(|pool| pool.part).sum::<f64>() > 50.0 {
+            true => in_panic().map(|pool| pool.part * pool.down as f64 / pool.weight as f64).sum(),
+            false => 0.0,
+        };
+        Self { namespace, shares, serving, registered, risk }
     }
 
     pub(super) fn versions(&self) -> impl Iterator<Item = &ServiceVersion> {
-        self.registered.keys()
+        self.registered.weights.keys()
     }
 
     pub(super) fn has_share(&self, version: &ServiceVersion) -> bool {
@@ -68,48 +121,26 @@ impl<'a> Forecast<'a> {
 
     /// Returns whether a node with a weight and a share serves.
     pub(super) fn is_served(&self) -> bool {
-        self.serving.iter().any(|(version, weight)| *weight > 0 && self.has_share(version))
+        self.serving.weights.iter().any(|(version, weight)| *weight > 0 && self.has_share(version))
     }
 
     /// Returns the percentage of the requests that a version gets, or its range. `None` if it gets none.
     pub(super) fn of_version(&self, language: Language, version: &ServiceVersion) -> Option<String> {
-        let parts = self.extremes(|weights| self.part(weights, version));
+        let parts = self.extremes(|division| division.part(version));
         (parts != [0.0; 2]).then(|| range(language, parts))
     }
 
     /// The same for a node that serves, and has this weight.
     pub(super) fn of_node(&self, language: Language, node: &Node, weight: Weight) -> String {
         let version = version(node);
-        let of_node = |weights: &Weights| {
-            let of_version = weights.get(&version).copied().unwrap_or_default().max(1);
-            self.part(weights, &version) * f64::from(weight.get()) / of_version as f64
+        let of_node = |division: &Division| {
+            division.part(&version) * f64::from(weight.get()) / division.weight(&version).max(1) as f64
         };
         range(language, self.extremes(of_node))
     }
 
-    /// Returns the percentage of the requests that gateways may send to nodes that are down.
-    pub(super) fn risk(&self) -> f64 {
-        let mut pools = BTreeMap::<Option<usize>, Pool>::new();
-        for (version, weight) in self.registered.iter().filter(|(_, weight)| **weight > 0) {
-            let position = self.shares.and_then(|shares| shares.position(version.as_str()));
-            let pool = pools.entry(position).or_default();
-            pool.part += self.part(&self.registered, version);
-            pool.weight += weight;
-            pool.down += weight - self.serving.get(version).copied().unwrap_or_default();
-        }
-
-        // Half is the default of the gateways' `health_panic_percent`.
-        let in_panic = || pools.values().filter(|pool| 2 * pool.down > pool.weight);
-        // Healthy pools take over if their shares are at least as large, but never from the stable version of a rollout.
-        let has_rollout = self.namespace.rollout.as_ref().is_some_and(|rollout| rollout.state.is_active());
-        if !has_rollout && in_panic().map(|pool| pool.part).sum::<f64>() <= 50.0 {
-            return 0.0;
-        }
-        in_panic().map(|pool| pool.part * pool.down as f64 / pool.weight as f64).sum()
-    }
-
     pub(super) fn risk_warning(&self, language: Language) -> Option<String> {
-        let risk = Some(self.risk()).filter(|risk| *risk > 0.0).map(percent)?;
+        let risk = Some(self.risk).filter(|risk| *risk > 0.0).map(percent)?;
         Some(say!(
             language,
             "Too few nodes serve, so gateways may send up to {risk} of the requests to offline or failing ones (panic mode).",
@@ -135,18 +166,8 @@ impl<'a> Forecast<'a> {
     }
 
     /// Returns a figure if gateways avoid the nodes that are down, and if they do not.
-    fn extremes(&self, figure: impl Fn(&Weights) -> f64) -> [f64; 2] {
-        [&self.serving, if self.risk() > 0.0 { &self.registered } else { &self.serving }].map(figure)
-    }
-
-    /// Returns the percentage of the requests that each version gets if no node is avoided.
-    pub(super) fn nominal_parts(&self) -> BTreeMap<ServiceVersion, f64> {
-        self.versions().map(|version| (version.clone(), self.part(&self.registered, version))).collect()
-    }
-
-    fn part(&self, weights: &Weights, version: &ServiceVersion) -> f64 {
-        let requests = self.shares.map_or_else(|| weights.clone(), |shares| shares.requests(weights));
-        traffic::percent(requests.get(version).copied().unwrap_or_default(), requests.values().sum())
+    fn extremes(&self, figure: impl Fn(&Division) -> f64) -> [f64; 2] {
+        [&self.serving, if self.risk > 0.0 { &self.registered } else { &self.serving }].map(figure)
     }
 }
 
@@ -218,7 +239,7 @@ mod tests {
 
             let forecast = Forecast::new(&service.namespace, &nodes, None).with_shares(shares.as_ref());
             let part = forecast.of_version(Language::English, &"v1".parse().unwrap()).unwrap();
-            assert_eq!((part.as_str(), forecast.risk()), (of_v1, risk), "{failing:?} {shares:?}");
+            assert_eq!((part.as_str(), forecast.risk), (of_v1, risk), "{failing:?} {shares:?}");
         }
     }
 }

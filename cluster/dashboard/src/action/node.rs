@@ -164,7 +164,7 @@ impl Scope<'_> {
             *weight > 0 && self.details.standings.of(version.as_str()).may_serve()
         };
 
-        if is_leaving && !after.serving.iter().any(may_serve) {
+        if is_leaving && !after.serving.weights.iter().any(may_serve) {
             return Some(say!(
                 language,
                 "No other node can serve: requests will fail, unless a draining node still responds.",
@@ -180,7 +180,8 @@ impl Scope<'_> {
             ));
         }
 
-        let empties_version = is_leaving && after.serving.get(&version) == Some(&0) && !listed.is_down();
+        let empties_version =
+            is_leaving && after.serving.weights.get(&version) == Some(&0) && !listed.is_down();
         let version = version.label();
         after.risk_warning(language).or_else(|| {
             empties_version.then(|| {

@@ -81,7 +81,7 @@ impl Scope<'_> {
     fn split_warnings(&self, shares: &Shares) -> Vec<String> {
         let language = self.language;
         let after = self.forecast(None).with_shares(Some(shares));
-        let serving = after.serving.iter().filter(|(_, weight)| **weight > 0);
+        let serving = after.serving.weights.iter().filter(|(_, weight)| **weight > 0);
         let served: BTreeSet<_> =
             serving.filter_map(|(version, _)| shares.position(version.as_str())).collect();
         let receiving = shares.iter().enumerate().filter(|(_, (_, share))| *share > Share::NONE);
@@ -238,7 +238,7 @@ impl Scope<'_> {
             return shares;
         }
 
-        let weights = self.forecast(None).serving;
+        let weights = self.forecast(None).serving.weights;
         let all: u64 = weights.values().sum();
         let percent = |weight: u64| (weight * 100).checked_div(all).unwrap_or_default();
         // The largest one gets what rounding leaves over.

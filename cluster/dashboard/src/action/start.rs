@@ -94,7 +94,7 @@ impl Scope<'_> {
     fn old_version(&self) -> Option<ServiceVersion> {
         // The registry counts failing nodes, too.
         let online = self.details.nodes.iter().filter(|listed| listed.node.status == NodeStatus::Online);
-        let mut parts = Forecast::new(&self.service.namespace, online, None).nominal_parts();
+        let mut parts = Forecast::new(&self.service.namespace, online, None).registered.parts;
         parts.retain(|version, _| Some(version.label()) != self.field("to"));
         let most = parts.values().copied().max_by(f64::total_cmp)?;
         parts.retain(|_, part| most.total_cmp(part) == Ordering::Equal);

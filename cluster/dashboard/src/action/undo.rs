@@ -61,7 +61,7 @@ fn warnings(language: Language, states: &[(Namespace, Vec<ListedNode>); 2]) -> V
             "{ns} will have no node that serves: requests may fail.",
             "{ns} 将没有可用节点：请求可能会失败。"
         ));
-    } else if after.risk() > before.risk() {
+    } else if after.risk > before.risk {
         warnings.extend(after.risk_warning(language));
     }
     warnings
