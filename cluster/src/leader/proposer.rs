@@ -93,6 +93,20 @@ impl Proposer {
         self.propose_as(Actor::Leader, command, term).await
     }
 
+    /// Carries out a follower's command. It waits for a lease that has just lapsed, because on a slow link the follower's
+    /// retries would arrive in step with the lapses.
+    pub(crate) async fn propose_forwarded(
+        &self,
+        actor: Actor,
+        command: Command,
+    ) -> Result<Committed, ProposeError> {
+        let observer = &self.leader.observer;
+        if let Some(term) = observer.lead() {
+            observer.wait_for_fresh_quorum(term).await;
+        }
+        self.propose_as(actor, command, None).await
+    }
+
     /// Carries out a command on this member, which must lead, in `term` if one is given. Never forwards.
     pub(crate) async fn propose_as(
         &self,

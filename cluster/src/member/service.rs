@@ -68,7 +68,7 @@ impl Service for PeerSession {
             }
             Request::Propose(command, actor) => answer(async move {
                 parts.replica.peers.forwarded_at().insert(from, parts.leader.env.now());
-                Response::Proposed(parts.proposer.propose_as(actor, command, None).await)
+                Response::Proposed(parts.proposer.propose_forwarded(actor, command).await)
             }),
             Request::ReadIndex => {
                 answer(async move { Response::ReadIndex(parts.reader.index_as_leader().await) })
