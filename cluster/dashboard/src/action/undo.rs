@@ -14,12 +14,15 @@ use crate::audit;
 use crate::language::Language;
 use crate::model::ListedNode;
 
+/// A namespace with its registered nodes.
+type NamespaceNodes = (Namespace, Vec<ListedNode>);
+
 /// What an undo would do.
 pub struct UndoEffects {
     /// Describes the paths that it would open.
     pub loss: Option<Reason>,
-    /// Each namespace that it changes, with its registered nodes, before and after. Or the API's error.
-    pub namespaces: Result<Vec<[(Namespace, Vec<ListedNode>); 2]>, ApiError>,
+    /// Each namespace that it changes, before and after. Or the API's error.
+    pub namespaces: Result<Vec<[NamespaceNodes; 2]>, ApiError>,
 }
 
 /// `None`: the entry cannot be undone.
@@ -50,7 +53,7 @@ pub(super) fn dialog(
 }
 
 /// Names only what gets worse, because most changes do not concern the nodes.
-fn warnings(language: Language, states: &[(Namespace, Vec<ListedNode>); 2]) -> Vec<String> {
+fn warnings(language: Language, states: &[NamespaceNodes; 2]) -> Vec<String> {
     let ns = &states[0].0.name;
     let [before, after] = states.each_ref().map(|(namespace, nodes)| Forecast::new(namespace, nodes, None));
 
