@@ -323,6 +323,7 @@ def test_a_watchdog_exits_without_waiting_for_a_report(site, monkeypatch):
     def job():
         session.get("/")
         threading.Thread(target=os._exit, args=(3,)).start()
+        # Elapses only if the watchdog does not end the process.
         time.sleep(LIMIT)
         os.kill(os.getpid(), signal.SIGKILL)
 
