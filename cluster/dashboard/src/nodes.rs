@@ -96,11 +96,11 @@ pub(crate) fn status(language: Language, listed: &ListedNode) -> (&'static str, 
     if let Health::Failing { reason, gateways } = &listed.health {
         let problem = language.reason(reason);
         let text = match gateways {
-            1 => say!(language, "failing, taken out: {problem}", "故障，已摘除：{problem}"),
+            1 => say!(language, "failing: {problem}", "故障：{problem}"),
             _ => say!(
                 language,
-                "failing, taken out: {problem} ({gateways} gateways)",
-                "故障，已摘除：{problem}（{gateways} 个网关）"
+                "failing: {problem} ({gateways} gateways)",
+                "故障：{problem}（{gateways} 个网关）"
             ),
         };
         return ("bad", text);

@@ -43,7 +43,7 @@ async fn only_offline_and_failing_nodes_are_red_and_unchecked_ones_are_unknown()
     browser.until("#namespaces .bad", "1/2, 1 failing").await;
     dashboard.open("ns/web").await;
     browser.until("#tiles .bad", "1/2").await;
-    browser.until("#nodes .bad", "failing").await;
+    browser.until("#nodes .bad", "failing: ").await;
     browser.until("#nodes .good", "online").await;
     assert_eq!(dashboard.cluster.json("ns list").await[1]["online_count"], 2);
 
