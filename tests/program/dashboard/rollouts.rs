@@ -58,6 +58,23 @@ async fn the_last_promotion_completes_the_rollout() {
 }
 
 #[tokio::test]
+async fn a_promotion_warns_while_no_node_of_the_new_version_serves() {
+    let Some(dashboard) = with_two_versions().await else { return };
+    let browser = &dashboard.browser;
+    dashboard.cluster.json("rollout start web --from v1 --to v2 --manual --steps 50,100").await;
+
+    for (link, title) in [("Next step", "Begin the next step"), ("Complete", "Complete the rollout")] {
+        dashboard.open_dialog("ns/web", link).await;
+        dashboard.cluster.json("node drain web 127.0.0.1:2").await;
+        browser.until("dialog li.bad", "v2 has no node that serves").await;
+
+        dashboard.cluster.json("node drain web 127.0.0.1:2 --undo").await;
+        dashboard.until_count("dialog li.bad", 0).await;
+        browser.confirm(title).await;
+    }
+}
+
+#[tokio::test]
 async fn a_stale_dialog_steers_neither_another_rollout_nor_past_a_pause() {
     let Some(dashboard) = with_two_versions().await else { return };
     let browser = &dashboard.browser;

@@ -50,7 +50,7 @@ impl Division {
         Self { weights, parts: parts.collect() }
     }
 
-    fn weight(&self, version: &ServiceVersion) -> u64 {
+    pub(super) fn weight(&self, version: &ServiceVersion) -> u64 {
         self.weights.get(version).copied().unwrap_or_default()
     }
 

@@ -63,7 +63,10 @@ impl Scope<'_> {
         let body = RolloutSelect { ns: ns.clone(), full: false };
         let plan = Plan { effects, ..Plan::new(path, &body, words(["rollout", name, ns.as_str()])) };
         let dialog = match name {
-            "promote" => self.pin_step(title, self.promote_from_seen_step(plan, rollout), rollout),
+            "promote" => {
+                let plan = Plan { warnings: self.promotion_warning(rollout).into_iter().collect(), ..plan };
+                self.pin_step(title, self.promote_from_seen_step(plan, rollout), rollout)
+            }
             "resume" => self.pin_step(title, plan, rollout),
             _ => Dialog { title: title.to_owned(), fields: html! {}, plan: Ok(plan) },
         };
@@ -99,6 +102,19 @@ impl Scope<'_> {
             None => language.of("Complete the rollout", "完成发布"),
         };
         (title, effect)
+    }
+
+    fn promotion_warning(&self, rollout: &Rollout) -> Option<String> {
+        let language = self.language;
+        let [old, new] = [rollout.from.label(), rollout.to.label()];
+
+        (self.forecast(None).serving.weight(&rollout.to) == 0).then(|| {
+            say!(
+                language,
+                "{new} has no node that serves. Until it has one, its requests go to {old} or fail.",
+                "{new} 没有可用节点。在它有可用节点之前，其请求会转给 {old} 或者失败。"
+            )
+        })
     }
 
     /// Accepts the paths that had changed when the dialog was opened. `None`: there are none.
