@@ -60,7 +60,7 @@ fn entry(viewer: &Viewer, entry: &AuditEntry, is_undone: bool) -> Markup {
                     @if let Some(first) = entry.changes.first() { (object(first)) }
                     @if entry.changes.len() > 1 { " +" (entry.changes.len() - 1) }
                     @if let Some(reason) = &entry.reason { " · " q { (reason) } }
-                    @if is_undone { " " span.badge.quiet { (language.of("undone", "已撤销")) } }
+                    @if is_undone { " " span.badge.quiet { (undone_label(language)) } }
                 }
                 small { (actor(language, &entry.actor)) " · " (ago(viewer, entry.time)) }
             }
@@ -74,6 +74,15 @@ fn entry(viewer: &Viewer, entry: &AuditEntry, is_undone: bool) -> Markup {
             (dialog_link(language.of("Undo", "撤销"), "undo", &[("revision", &revision.to_string())]))
         }
     } }
+}
+
+fn undone_label(language: Language) -> &'static str {
+    language.of("undone", "已撤销")
+}
+
+/// Returns whether a search names the status of the entries that are undone.
+pub fn finds_undone(search: &Search) -> bool {
+    search.finds_words(undone_label)
 }
 
 /// Names a batch after its first change, which the heading shows too.

@@ -48,7 +48,7 @@ pub use action::{
     Fields, NamespaceDetails, Preview, UndoEffects, config_action, namespace_action, resource_action,
     undo_action,
 };
-pub use audit::action_name;
+pub use audit::{action_name, finds_undone};
 pub use document::{SCRIPT, STYLE, document, error_page, login};
 pub use health::{Health, NodeReports};
 pub use history::{History, INTERVAL_SECONDS};

@@ -54,6 +54,24 @@ async fn the_history_is_filtered_by_a_key_or_any_other_text() {
 }
 
 #[tokio::test]
+async fn an_entry_is_found_by_its_revision_and_by_its_status() {
+    let Some(dashboard) = Dashboard::start().await else { return };
+    for line in ["config set kept a", "config set greeting hello"] {
+        dashboard.cluster.json(line).await;
+    }
+    let entry = dashboard.cluster.json("history").await[0].take();
+    let revision = entry["revision"].to_string();
+    dashboard.cluster.json(&format!("undo {revision}")).await;
+
+    dashboard.open("history").await;
+    for text in [&revision, "Undone", "已撤销"] {
+        dashboard.search(text).await;
+        dashboard.until_count(&format!("#entry-{}", entry["id"]), 1).await;
+        dashboard.until_count(".audit > li", 1).await;
+    }
+}
+
+#[tokio::test]
 async fn an_entry_shows_its_clock_time_and_its_author_on_a_phone() {
     let Some(dashboard) = Dashboard::start().await else { return };
     dashboard.cluster.json("config set greeting hello").await;

@@ -1,10 +1,12 @@
 //! Selects the entries of the audit log for a search.
 
+use std::collections::BTreeSet;
+
 use kenger_cluster::state::State as Registry;
 use kenger_cluster::state::audit::{AuditRecord, Delta, Value};
-use kenger_page::{Search, action_name};
-use kenger_types::NamespaceName;
+use kenger_page::{Search, action_name, finds_undone};
 use kenger_types::audit::AuditPage;
+use kenger_types::{NamespaceName, Revision};
 
 use super::selection::Selection;
 use crate::access::Caller;
@@ -13,16 +15,25 @@ use crate::operations::audit::{self, NamespaceFilter, is_of_key};
 const ENTRIES_PER_PAGE: usize = 25;
 
 /// The name of a namespace selects what `kengerctl history` shows for it, and no object with a similar name. Any other text is
-/// searched for.
-pub(super) fn entries(state: &Registry, caller: &Caller, selection: &Selection) -> AuditPage {
+/// searched for. `undone`: the revisions that are undone.
+pub(super) fn entries(
+    state: &Registry,
+    caller: &Caller,
+    selection: &Selection,
+    undone: &BTreeSet<Revision>,
+) -> AuditPage {
     let search = &selection.search;
     let name = search.text().parse::<NamespaceName>().ok();
     let name = name.filter(|name| caller.allows(name) && state.namespace(name).is_some());
     let namespace = name.as_ref().map(|name| NamespaceFilter::new(state, name));
 
+    let number = search.text().parse().ok().map(Revision);
+    let wants_undone = finds_undone(search);
+    let is_wanted = |revision| Some(revision) == number || (wants_undone && undone.contains(&revision));
+
     let filter = |record: &AuditRecord, delta: &Delta| match &namespace {
         Some(namespace) => namespace.selects(record, delta) || is_of_key(delta, search.text()),
-        None => mentions(search, record, delta),
+        None => record.revision.is_some_and(is_wanted) || mentions(search, record, delta),
     };
     audit::recent(state, caller, &filter, selection.before(), ENTRIES_PER_PAGE)
 }

@@ -86,14 +86,9 @@ impl View {
             (Tab::Cluster, _) => view::cluster(viewer, figures),
             (Tab::Tokens, _) => view::tokens(viewer, figures, &self.selection.list(token::all(api, &state))),
             (Tab::History, _) => {
-                let entries = history::entries(&state, caller, &self.selection);
-                view::history(
-                    viewer,
-                    figures,
-                    &entries,
-                    &audit::undone_revisions(&state),
-                    &self.selection.search,
-                )
+                let undone = audit::undone_revisions(&state);
+                let entries = history::entries(&state, caller, &self.selection, &undone);
+                view::history(viewer, figures, &entries, &undone, &self.selection.search)
             }
         })
     }
