@@ -136,7 +136,7 @@ async fn the_page_shows_why_a_release_fails_and_survives_the_loss_of_its_member(
     eventually_registers(&others[0]).await;
     // Nothing answers at this address, and the gateway reports why it sends no requests there.
     browser.until("#nodes tbody tr", "127.0.0.254:9000").await;
-    browser.until("#nodes tbody tr", "out: ").await;
+    browser.until("#nodes tbody tr", "failing: ").await;
     browser.until("#alerts", "does not respond").await;
     assert_eq!(browser.value("window.isSamePage").await, true, "it was not loaded again");
     drop(service);
