@@ -75,6 +75,8 @@ impl Suite {
 
         // Rollouts compare latencies, so nothing compiles beside them.
         self.check_pytest("releases of real sites", &["--numprocesses=4", "--dist=worksteal"]);
+        // One test at a time: 50 callers and their members need most of two cores, and late reports delay a rollback.
+        self.check_pytest("rollouts of direct calls", &[]);
         self.check_pytest("availability beside nginx", &[]);
         self.python_servers();
         self.discovery_applications();

@@ -37,6 +37,7 @@ const STEPS: &[(&str, &str)] = &[
     ("tests/compose/test_tutorial.py", "docker tutorials"),
     ("tests/compose/", "labelled containers"),
     ("tests/discovery/test_apps_", "discovery applications"),
+    ("tests/discovery/test_direct_rollouts.py", "rollouts of direct calls"),
     ("tests/discovery/test_protocol_", "discovery protocols"),
     ("tests/discovery/", "discovery"),
     ("tests/machines/test_real_applications.py", "real applications"),

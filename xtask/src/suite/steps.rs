@@ -94,6 +94,7 @@ const STEPS: &[Step] = &[
     step("restrictions before real servers", All, &[PROGRAMS, SYSTEM, PYTHON, "java"]),
     step("generated requests", All, &[PROGRAMS, SYSTEM, PYTHON]),
     step("releases of real sites", All, &[PROGRAMS, SYSTEM, PYTHON]),
+    step("rollouts of direct calls", All, &[PROGRAMS, SYSTEM, PYTHON]),
     step("availability beside nginx", All, &[PROGRAMS, SYSTEM, PYTHON]),
     step("python servers", All, &[PYTHON]),
     step("python sdk under real servers", All, &[PROGRAMS, SYSTEM, "python servers"]),
