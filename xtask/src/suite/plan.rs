@@ -75,7 +75,7 @@ impl Suite {
 
         // Rollouts compare latencies, so nothing compiles beside them.
         self.check_pytest("releases of real sites", &["--numprocesses=4", "--dist=worksteal"]);
-        // One test at a time: 50 callers and their members need most of two cores, and late reports delay a rollback.
+        // One test at a time: 50 callers and their members need most of two cores, or the rollback comes late.
         self.check_pytest("rollouts of direct calls", &[]);
         self.check_pytest("availability beside nginx", &[]);
         self.python_servers();
