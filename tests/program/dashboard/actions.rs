@@ -144,6 +144,10 @@ async fn a_dialog_warns_of_what_failing_nodes_will_get() {
     browser.until("li.bad", "panic mode").await;
     browser.until("#action", "now it is 25% to 100%").await;
 
+    dashboard.open(&format!("action?do=weight&ns=web&node={failing}")).await;
+    browser.until("#action", "is offline, failing or draining now").await;
+    browser.until("li.bad", "panic mode").await;
+
     dashboard.register("web", service.failing.port(), "v2").await;
     dashboard.cluster.json("split set web v1=100 v2=0").await;
     dashboard.open_dialog("ns/web", "Remove the split").await;

@@ -57,8 +57,8 @@ impl Scope<'_> {
         if listed.is_down() || listed.is_not_serving || node.draining_weight.is_some() {
             return say!(
                 language,
-                "{address} is taken out now. The weight counts when it is online, healthy and not draining.",
-                "{address} 现在已被摘除；在线、健康且不再排空后，权重才生效。"
+                "{address} is offline, failing or draining now. It gets its usual share once that ends.",
+                "{address} 目前处于离线、故障或排空状态，恢复后才会得到正常的流量比例。"
             );
         }
         if node.held {
