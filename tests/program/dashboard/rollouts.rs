@@ -75,6 +75,24 @@ async fn a_promotion_warns_while_no_node_of_the_new_version_serves() {
 }
 
 #[tokio::test]
+async fn a_promotion_warns_of_each_service_of_a_joint_release() {
+    let Some(dashboard) = with_two_versions().await else { return };
+    dashboard.register("api", 3, "v6").await;
+    dashboard.register("api", 4, "v7").await;
+    dashboard.cluster.json("split set web v1=100 v2=0").await;
+    dashboard.cluster.json("split set api v6=100 v7=0").await;
+    dashboard.cluster.json("rollout start web=v2,api=v7 --manual").await;
+
+    dashboard.open_dialog("ns/web", "Next step").await;
+    dashboard.cluster.json("node drain api 127.0.0.1:4").await;
+    dashboard.browser.until("dialog li.bad", "In api, v7 has no node that serves").await;
+    dashboard.until_count("dialog li.bad", 1).await;
+
+    dashboard.cluster.json("node drain api 127.0.0.1:4 --undo").await;
+    dashboard.until_count("dialog li.bad", 0).await;
+}
+
+#[tokio::test]
 async fn a_stale_dialog_steers_neither_another_rollout_nor_past_a_pause() {
     let Some(dashboard) = with_two_versions().await else { return };
     let browser = &dashboard.browser;

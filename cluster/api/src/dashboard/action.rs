@@ -112,8 +112,11 @@ fn of_namespace(
     let record = find(state, &name)?;
 
     let services = Services { state, caller, figures, now: viewer.now };
+    let others = record.active_rollout().into_iter().flat_map(|rollout| &rollout.with);
+    let others = others.filter(|other| caller.allows(other)).filter_map(|other| state.namespace(other));
     let details = NamespaceDetails {
         nodes: services.registered_nodes(record),
+        released_with: others.map(|other| (other.view(), services.registered_nodes(other))).collect(),
         policy: state.resource::<Policy>(name.as_str()).map(|policy| policy.value).unwrap_or_default(),
         standings: state.standings(record),
         stable: state.stable_version(record, None).filter(|_| has_auto_rollouts(state, &name)),

@@ -4,12 +4,14 @@
 
 use kenger_types::api::{RolloutAccept, RolloutPromote, RolloutSelect, path};
 use kenger_types::rollout::{Rollout, RolloutState};
-use kenger_types::{NamespaceName, Share};
+use kenger_types::{Namespace, NamespaceName, Share};
 use maud::html;
 
+use super::forecast::Forecast;
 use super::obstacle::Obstacle;
 use super::scope::{Dialog, Plan, Scope, json, words};
 use crate::format::join;
+use crate::model::ListedNode;
 
 impl Scope<'_> {
     /// Changes the active rollout. `None`: there is none, or no such action.
@@ -64,7 +66,7 @@ impl Scope<'_> {
         let plan = Plan { effects, ..Plan::new(path, &body, words(["rollout", name, ns.as_str()])) };
         let dialog = match name {
             "promote" => {
-                let plan = Plan { warnings: self.promotion_warning(rollout).into_iter().collect(), ..plan };
+                let plan = Plan { warnings: self.promotion_warnings(), ..plan };
                 self.pin_step(title, self.promote_from_seen_step(plan, rollout), rollout)
             }
             "resume" => self.pin_step(title, plan, rollout),
@@ -104,17 +106,25 @@ impl Scope<'_> {
         (title, effect)
     }
 
-    fn promotion_warning(&self, rollout: &Rollout) -> Option<String> {
-        let language = self.language;
-        let [old, new] = [rollout.from.label(), rollout.to.label()];
+    fn promotion_warnings(&self) -> Vec<String> {
+        let warning = |namespace: &Namespace, nodes: &[ListedNode]| {
+            let ns = &namespace.name;
+            let rollout = namespace.rollout.as_ref()?;
+            let [old, new] = [rollout.from.label(), rollout.to.label()];
 
-        (self.forecast(None).serving.weight(&rollout.to) == 0).then(|| {
-            say!(
-                language,
-                "{new} has no node that serves. Until it has one, its requests go to {old} or fail.",
-                "{new} 没有可用节点。在它有可用节点之前，其请求会转给 {old} 或者失败。"
-            )
-        })
+            (Forecast::new(namespace, nodes, None).serving.weight(&rollout.to) == 0).then(|| {
+                say!(
+                    self.language,
+                    "In {ns}, {new} has no node that serves. Until it has one, its requests go to {old} or fail.",
+                    "{ns} 的 {new} 没有可用节点。在它有可用节点之前，其请求会转给 {old} 或者失败。"
+                )
+            })
+        };
+
+        let own = warning(&self.service.namespace, &self.details.nodes);
+        let others =
+            self.details.released_with.iter().filter_map(|(namespace, nodes)| warning(namespace, nodes));
+        own.into_iter().chain(others).collect()
     }
 
     /// Accepts the paths that had changed when the dialog was opened. `None`: there are none.

@@ -4,7 +4,7 @@ use kenger_types::api::RolloutRequest;
 use kenger_types::policy::Policy;
 use kenger_types::standing::Standings;
 use kenger_types::version_check::VersionCheck;
-use kenger_types::{ApiError, NamespaceName, Node, NodeId, ServiceVersion, Weight};
+use kenger_types::{ApiError, Namespace, NamespaceName, Node, NodeId, ServiceVersion, Weight};
 use maud::Markup;
 use serde::Serialize;
 
@@ -15,10 +15,15 @@ use super::opening::Opening;
 use crate::language::Language;
 use crate::model::{ListedNode, Service};
 
+/// A namespace with its registered nodes.
+pub(super) type NamespaceNodes = (Namespace, Vec<ListedNode>);
+
 /// What the actions on a namespace need to know besides its [`Service`].
 pub struct NamespaceDetails<'a> {
     /// All registered nodes.
     pub nodes: Vec<ListedNode>,
+    /// The other namespaces of its active rollout.
+    pub released_with: Vec<NamespaceNodes>,
     pub policy: Policy,
     pub standings: Standings,
     /// With automatic rollouts, the version that gets all requests if the split is removed.
@@ -32,6 +37,7 @@ impl NamespaceDetails<'_> {
     pub(crate) fn example(nodes: Vec<ListedNode>) -> Self {
         Self {
             nodes,
+            released_with: Vec::new(),
             policy: Policy::default(),
             standings: Standings::default(),
             stable: None,

@@ -2,20 +2,16 @@
 
 use kenger_types::api::path;
 use kenger_types::audit::{AuditEntry, Undo};
-use kenger_types::{ApiError, Namespace, Reason};
+use kenger_types::{ApiError, Reason};
 use maud::html;
 
 use super::fields::Fields;
 use super::forecast::Forecast;
 use super::obstacle::Obstacle;
 use super::opening::Opening;
-use super::scope::{Dialog, Plan, words};
+use super::scope::{Dialog, NamespaceNodes, Plan, words};
 use crate::audit;
 use crate::language::Language;
-use crate::model::ListedNode;
-
-/// A namespace with its registered nodes.
-type NamespaceNodes = (Namespace, Vec<ListedNode>);
 
 /// What an undo would do.
 pub struct UndoEffects {
