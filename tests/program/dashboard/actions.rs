@@ -145,11 +145,14 @@ async fn a_dialog_warns_of_what_failing_nodes_will_get() {
     browser.until("#action", "now it is 25% to 100%").await;
 
     dashboard.open(&format!("action?do=weight&ns=web&node={failing}")).await;
-    browser.until("#action", "is offline, failing or draining now").await;
+    browser.until("#action", "is not in normal service now").await;
     browser.until("li.bad", "panic mode").await;
 
     dashboard.register("web", service.failing.port(), "v2").await;
     dashboard.cluster.json("split set web v1=100 v2=0").await;
+    dashboard.open(&format!("action?do=weight&ns=web&node={failing}")).await;
+    browser.until("#action", "the split has none for its version").await;
+
     dashboard.open_dialog("ns/web", "Remove the split").await;
     browser.until("dialog li.bad", "v2, which has no share now, will get").await;
     browser.until("dialog", "up to 75% of the requests to offline or failing").await;

@@ -54,18 +54,18 @@ impl Scope<'_> {
                 "{address} 不再接收新请求，进行中的请求会处理完。"
             );
         }
-        if listed.is_down() || listed.is_not_serving || node.draining_weight.is_some() {
-            return say!(
-                language,
-                "{address} is offline, failing or draining now. It gets its usual share once that ends.",
-                "{address} 目前处于离线、故障或排空状态，恢复后才会得到正常的流量比例。"
-            );
-        }
         if node.held {
             return say!(
                 language,
-                "{address} gets no requests, because the split has no share for its version.",
-                "{address} 不接收请求，因为流量划分中没有它的版本。"
+                "{address} gets no share of the requests, because the split has none for its version.",
+                "{address} 没有流量比例，因为流量划分中没有它的版本。"
+            );
+        }
+        if listed.is_down() || listed.is_not_serving || node.draining_weight.is_some() {
+            return say!(
+                language,
+                "{address} is not in normal service now. It gets its usual share once it is.",
+                "{address} 目前未正常提供服务，恢复后才会得到正常的流量比例。"
             );
         }
         let [from, to] = [node.weight, weight]

@@ -115,8 +115,8 @@ impl Scope<'_> {
             (Forecast::new(namespace, nodes, None).serving.weight(&rollout.to) == 0).then(|| {
                 say!(
                     self.language,
-                    "In {ns}, {new} has no node that serves. Until it has one, its requests go to {old} or fail.",
-                    "{ns} 的 {new} 没有可用节点。在它有可用节点之前，其请求会转给 {old} 或者失败。"
+                    "In {ns}, {new} has no node that serves. Until it has one, its requests may go to {old} or fail.",
+                    "{ns} 的 {new} 没有可用节点。在它有可用节点之前，其请求可能转给 {old} 或者失败。"
                 )
             })
         };
