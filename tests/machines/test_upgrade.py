@@ -14,6 +14,7 @@ from test_links import WITH_RUNTIME, install_launcher
 from test_workers import SCHEDULER, ticks
 
 CONTROL = "Package: kenger\nVersion: {0}.0-1\nArchitecture: all\nMaintainer: none\nDescription: release {0}\n"
+OLD_BACKUP = "/var/tmp/old.backup"
 
 
 class Release(NamedTuple):
@@ -56,13 +57,25 @@ def old_machine(lab, monkeypatch, release):
 
 
 def upgrade_stopped_member(machine):
-    """Takes the steps that the package prints over a release before 0.12."""
+    """Takes a backup, and then the steps that the package prints over a release before 0.12."""
+    machine.sh(f"kengerctl backup {OLD_BACKUP}")
     machine.copy(os.environ["KENGER_TEST_DEB"], "/var/tmp/new.deb")
     assert "systemctl stop kenger-member" in machine.sh("dpkg --install /var/tmp/new.deb 2>&1", code=1)
 
     machine.sh("systemctl stop kenger-member")
     machine.install()
     machine.sh("systemctl start kenger-member")
+
+
+def return_to_old_release(machine, running_version):
+    """Takes the way back of the upgrade guide. The old member rejects the migrated data, but not the applications."""
+    eventually("the data is migrated", lambda: "uses schema v9" in machine.sh("journalctl --unit=kenger-member"))
+    machine.copy(os.environ["OLD_DEB"], "/var/tmp/old.deb")
+    machine.sh("dpkg --install /var/tmp/old.deb")
+    machine.wait_for_member_exit(74)
+
+    machine.sh(f"kenger restore {OLD_BACKUP} --yes")
+    machine.sh(f"kengerctl split set shop {running_version}; kenger app restart shop")
 
 
 def test_links_and_stops_of_release_0_10(lab, monkeypatch):
@@ -80,8 +93,7 @@ def test_links_and_stops_of_release_0_10(lab, monkeypatch):
     # The release reads the new records, and reuses what was typed.
     machine.write("/srv/shop/.env", "SUFFIX=!")
     deploy_link(machine, "v4", "--env-file /srv/shop/.env")
-    machine.copy(os.environ["OLD_DEB"], "/var/tmp/old.deb")
-    machine.sh("dpkg --install /var/tmp/old.deb; kenger app restart shop")
+    return_to_old_release(machine, "v4")
     deploy_link(machine, "v5")
     serves(machine, "v5!")
     machine.sh("kenger app stop shop")
@@ -123,8 +135,7 @@ def test_a_program_that_a_release_has_resolved(lab: Lab, monkeypatch: pytest.Mon
     serves(machine, "v5-24")
 
     # The release reads the new records.
-    machine.copy(os.environ["OLD_DEB"], "/var/tmp/old.deb")
-    machine.sh("dpkg --install /var/tmp/old.deb; kenger app restart shop")
+    return_to_old_release(machine, "v5")
     machine.sh(f"{ROLLBACK} --version v4")
     serves(machine, "v4-22")
 
