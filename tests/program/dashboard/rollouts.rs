@@ -93,6 +93,27 @@ async fn a_promotion_warns_of_each_service_of_a_joint_release() {
 }
 
 #[tokio::test]
+async fn the_old_version_is_not_taken_out_without_a_warning_while_it_stands_in() {
+    let Some(dashboard) = with_two_versions().await else { return };
+    let browser = &dashboard.browser;
+    dashboard.cluster.json("rollout start web --from v1 --to v2 --manual --steps 100").await;
+    dashboard.open_dialog("ns/web", "Complete").await;
+    browser.confirm("Complete the rollout").await;
+    browser.until("#rollouts", "done, v2 has replaced v1").await;
+
+    for action in ["weight&weight=0", "drain"] {
+        dashboard.cluster.json("node weight web 127.0.0.1:2 100").await;
+        dashboard.open(&format!("action?do={action}&ns=web&node=127.0.0.1:1")).await;
+        browser.until("#action", "gets no new requests").await;
+        dashboard.until_count("li.bad", 0).await;
+
+        dashboard.cluster.json("node weight web 127.0.0.1:2 0").await;
+        dashboard.open(&format!("action?do={action}&ns=web&node=127.0.0.1:1")).await;
+        browser.until("li.bad", "No other node can serve").await;
+    }
+}
+
+#[tokio::test]
 async fn a_stale_dialog_steers_neither_another_rollout_nor_past_a_pause() {
     let Some(dashboard) = with_two_versions().await else { return };
     let browser = &dashboard.browser;

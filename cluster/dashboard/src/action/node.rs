@@ -58,7 +58,7 @@ impl Scope<'_> {
             return say!(
                 language,
                 "{address} gets no share of the requests, because the split has none for its version.",
-                "{address} 没有流量比例，因为流量划分中没有它的版本。"
+                "{address} 没有流量比例，因为流量划分没有给它的版本分配比例。"
             );
         }
         if listed.is_down() || listed.is_not_serving || node.draining_weight.is_some() {
@@ -153,7 +153,9 @@ impl Scope<'_> {
     fn weight_warning(&self, listed: &ListedNode, weight: Weight, is_drain: bool) -> Option<String> {
         let language = self.language;
         let node = &listed.node;
-        if node.held || node.status == NodeStatus::Offline {
+        // A node on standby may be all that is left once no node with a share serves.
+        let is_spare = node.held && self.forecast(None).is_served();
+        if is_spare || node.status == NodeStatus::Offline {
             return None;
         }
 
@@ -172,7 +174,7 @@ impl Scope<'_> {
             ));
         }
         // A version on standby takes over from a node with weight 0, but not from one that is draining.
-        if is_drain && is_leaving && !after.is_served() {
+        if is_drain && is_leaving && !node.held && !after.is_served() {
             return Some(say!(
                 language,
                 "No other node with a share can serve: this one keeps getting the requests until it stops.",

@@ -110,13 +110,13 @@ impl Scope<'_> {
         let warning = |namespace: &Namespace, nodes: &[ListedNode]| {
             let ns = &namespace.name;
             let rollout = namespace.rollout.as_ref()?;
-            let [old, new] = [rollout.from.label(), rollout.to.label()];
+            let new = rollout.to.label();
 
             (Forecast::new(namespace, nodes, None).serving.weight(&rollout.to) == 0).then(|| {
                 say!(
                     self.language,
-                    "In {ns}, {new} has no node that serves. Until it has one, its requests may go to {old} or fail.",
-                    "{ns} 的 {new} 没有可用节点。在它有可用节点之前，其请求可能转给 {old} 或者失败。"
+                    "In {ns}, {new} has no node that serves. Until it has one, its requests may fail.",
+                    "{ns} 的 {new} 没有可用节点。在它有可用节点之前，其请求可能会失败。"
                 )
             })
         };
