@@ -111,6 +111,15 @@ async fn the_old_version_is_not_taken_out_without_a_warning_while_it_stands_in()
         dashboard.open(&format!("action?do={action}&ns=web&node=127.0.0.1:1")).await;
         browser.until("li.bad", "No other node can serve").await;
     }
+
+    dashboard.cluster.json("split set web v2").await;
+    dashboard.register("web", 3, "v1").await;
+    dashboard.register("web", 4, "v0").await;
+    for port in [1, 4] {
+        dashboard.open(&format!("action?do=drain&ns=web&node=127.0.0.1:{port}")).await;
+        browser.until("#action", "gets no new requests").await;
+        dashboard.until_count("li.bad", 0).await;
+    }
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! The weight and the draining of a node.
 
 use kenger_types::api::{NodeDrain, NodeWeight, path};
+use kenger_types::standing::Standing;
 use kenger_types::{Node, NodeStatus, ServiceVersion, Weight};
 use maud::html;
 
@@ -153,28 +154,33 @@ impl Scope<'_> {
     fn weight_warning(&self, listed: &ListedNode, weight: Weight, is_drain: bool) -> Option<String> {
         let language = self.language;
         let node = &listed.node;
-        // A node on standby may be all that is left once no node with a share serves.
-        let is_spare = node.held && self.forecast(None).is_served();
-        if is_spare || node.status == NodeStatus::Offline {
+        let version = version(node);
+        let standing = |version: &ServiceVersion| self.details.standings.of(version.as_str());
+        if standing(&version) == Standing::Withheld || node.status == NodeStatus::Offline {
             return None;
         }
 
-        let version = version(node);
         let after = self.forecast(Some((node.id, weight)));
         let is_leaving = weight == Weight::ZERO && node.weight != weight;
-        let may_serve = |(version, weight): (&ServiceVersion, &u64)| {
-            *weight > 0 && self.details.standings.of(version.as_str()).may_serve()
-        };
+        let is_any_left = after
+            .serving
+            .weights
+            .iter()
+            .any(|(version, weight)| *weight > 0 && standing(version).may_serve());
 
-        if is_leaving && !after.serving.weights.iter().any(may_serve) {
+        if is_leaving && !is_any_left {
             return Some(say!(
                 language,
                 "No other node can serve: requests will fail, unless a draining node still responds.",
                 "没有其他可用节点：除非排空中的节点仍能响应，否则请求将会失败。"
             ));
         }
+        // A node on standby matters only as the last one.
+        if node.held {
+            return None;
+        }
         // A version on standby takes over from a node with weight 0, but not from one that is draining.
-        if is_drain && is_leaving && !node.held && !after.is_served() {
+        if is_drain && is_leaving && !after.is_served() {
             return Some(say!(
                 language,
                 "No other node with a share can serve: this one keeps getting the requests until it stops.",
