@@ -16,7 +16,7 @@ from .exceptions import (
 )
 from .registry import ServiceRegistry
 
-__version__ = "0.13.0"
+__version__ = "0.14.0"
 __all__ = [
     "AuthenticationError",
     "Call",
