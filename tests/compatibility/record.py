@@ -12,12 +12,14 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import acme
+import batches
 import consul_kv
 import deployments
 import ended_nodes
 import front_door
 import history
 import interface
+import nacos_names
 import restrictions
 import stored
 import three_members
@@ -53,6 +55,7 @@ def temporary_directory() -> Iterator[Path]:
 
 def record_cluster(member: Member, output: Path) -> None:
     stored.populate(member)
+    batches.populate(member)
     tokens = front_door.populate(member, output / "uploaded.pem")
     write_json(output / f"{member.engine}.tokens.json", tokens)
     consul_kv.populate(member)
@@ -60,11 +63,13 @@ def record_cluster(member: Member, output: Path) -> None:
     webhook.populate(member)
     deployments.populate(member)
     history.populate(member)
+    nacos_names.populate(member)
 
     host = new_host()
     member.gateway(stored.NAMESPACE, host, front_door.gateway_flags(host))
     acme.populate(member, output / "acme-server.pem", host)
     wait_until("there is a snapshot", lambda: list(member.data_dir().glob("snapshots/snap-*")))
+    batches.append_to_log(member)
 
     content = stored.registry_content(member) | front_door.registry_content(member)
     content |= consul_kv.registry_content(member) | webhook.registry_content(member)

@@ -9,12 +9,14 @@ from contextlib import closing
 from urllib.parse import urlencode
 
 import acme
+import batches
 import consul_kv
 import deployments
 import ended_nodes
 import front_door
 import history
 import interface
+import nacos_names
 import pytest
 import restrictions
 import stored
@@ -95,6 +97,9 @@ def assert_registry_acts(member, recording):
         deployments.assert_settings_are_unsealed(member)
     if is_since(recording, 0, 8):
         deployments.assert_rollback_is_known(member)
+    if is_since(recording, 0, 13):
+        batches.assert_each_is_undone_whole(member)
+        nacos_names.assert_kept_apart(member)
 
 
 def assert_tokens_apply(member, tokens):

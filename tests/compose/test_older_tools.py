@@ -16,10 +16,11 @@ OLD_BINS = {
     "0.9": os.environ.get("KENGER_TEST_BIN_0_9"),
     "0.10": os.environ.get("KENGER_TEST_BIN_0_10"),
     "0.11": os.environ.get("KENGER_TEST_BIN_0_11"),
-    "0.12": os.environ.get("KENGER_OLD_BIN"),
+    "0.12": os.environ.get("KENGER_TEST_BIN_0_12"),
+    "0.13": os.environ.get("KENGER_OLD_BIN"),
 }
 needs_old_releases = pytest.mark.skipif(
-    not all(OLD_BINS.values()), reason="needs releases 0.8 to 0.12: cargo xtask test --step docker-servers"
+    not all(OLD_BINS.values()), reason="needs releases 0.8 to 0.13: cargo xtask test --step docker-servers"
 )
 
 

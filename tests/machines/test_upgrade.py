@@ -24,7 +24,8 @@ class Release(NamedTuple):
 
 
 # As in xtask/src/upgrade.rs.
-LATEST_RELEASE = Release("0.12", "09d0a006", "KENGER_OLD_BIN")
+LATEST_RELEASE = Release("0.13", "56f9bf1c", "KENGER_OLD_BIN")
+RELEASE_0_12 = Release("0.12", "09d0a006", "KENGER_TEST_BIN_0_12")
 RELEASE_0_11 = Release("0.11", "7d04afbb", "KENGER_TEST_BIN_0_11")
 RELEASE_0_10 = Release("0.10", "57b2208b", "KENGER_TEST_BIN_0_10")
 
@@ -69,7 +70,7 @@ def upgrade_stopped_member(machine):
 
 def return_to_old_release(machine, running_version):
     """Takes the way back of the upgrade guide. The old member rejects the migrated data, but not the applications."""
-    eventually("the data is migrated", lambda: "uses schema v9" in machine.sh("journalctl --unit=kenger-member"))
+    eventually("the data is migrated", lambda: "uses schema v10" in machine.sh("journalctl --unit=kenger-member"))
     machine.copy(os.environ["OLD_DEB"], "/var/tmp/old.deb")
     machine.sh("dpkg --install /var/tmp/old.deb")
     machine.wait_for_member_exit(74)
@@ -167,8 +168,9 @@ def test_applications_of_the_latest_release(lab, monkeypatch):
     assert "kenger deploy untouched --version=v1" in listed
 
 
-def test_records_and_workers_of_the_latest_release(lab, monkeypatch):
-    machine = old_machine(lab, monkeypatch, LATEST_RELEASE)
+def test_records_and_workers_of_release_0_12(lab, monkeypatch):
+    """That release accepts a command that runs through another link than its `--dir`."""
+    machine = old_machine(lab, monkeypatch, RELEASE_0_12)
     machine.write("/srv/shop/.env", "KEY=old\nDEBUG=1")
     deploy(machine, "v1", f"--env-file /srv/shop/.env {SCHEDULER} {COMMAND}")
     machine.write("/srv/shop/.env", "KEY=new")

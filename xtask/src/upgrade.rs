@@ -43,8 +43,10 @@ pub(crate) const RELEASE_0_9: &str = "051d1a11";
 pub(crate) const RELEASE_0_10: &str = "57b2208b";
 /// Its `kenger deploy` records the program's path with all links resolved. It is the last release whose members are refused.
 pub(crate) const RELEASE_0_11: &str = "7d04afbb";
-/// Release 0.12.
-pub(crate) const LATEST_RELEASE: &str = "09d0a006";
+/// Its `kenger-release` guesses roles. It is the first release whose members are accepted.
+pub(crate) const RELEASE_0_12: &str = "09d0a006";
+/// Release 0.13.
+pub(crate) const LATEST_RELEASE: &str = "56f9bf1c";
 /// Long enough to upgrade three members.
 pub(crate) const SECONDS_DEFAULT: u32 = 40;
 

@@ -25,6 +25,8 @@ const BIN_0_9: &str = "KENGER_TEST_BIN_0_9";
 const BIN_0_10: &str = "KENGER_TEST_BIN_0_10";
 /// `kenger` of release 0.11.
 const BIN_0_11: &str = "KENGER_TEST_BIN_0_11";
+/// `kenger` of release 0.12.
+const BIN_0_12: &str = "KENGER_TEST_BIN_0_12";
 /// The image with systemd, in which the package is installed.
 const MACHINE_IMAGE: &str = "KENGER_TEST_MACHINE_IMAGE";
 /// The same with PostgreSQL.
@@ -76,7 +78,7 @@ impl Suite {
 
     fn upgraded_applications(&self) -> Result<Done, Outcome> {
         let mut pytest = self.pytest(&self.current_step, &[])?;
-        for (variable, commit) in [(BIN_0_10, upgrade::RELEASE_0_10), (BIN_0_11, upgrade::RELEASE_0_11)] {
+        for (variable, commit) in [(BIN_0_10, upgrade::RELEASE_0_10), (BIN_0_11, upgrade::RELEASE_0_11), (BIN_0_12, upgrade::RELEASE_0_12)] {
             pytest.env(variable, upgrade::build(&self.root, commit).map_err(Outcome::Failed)?);
         }
         Ok(self.run(&mut pytest))
@@ -151,6 +153,7 @@ impl Suite {
             (BIN_0_9, upgrade::RELEASE_0_9),
             (BIN_0_10, upgrade::RELEASE_0_10),
             (BIN_0_11, upgrade::RELEASE_0_11),
+            (BIN_0_12, upgrade::RELEASE_0_12),
         ] {
             pytest.env(variable, upgrade::build(&self.root, commit).map_err(Outcome::Failed)?);
         }
