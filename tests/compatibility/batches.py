@@ -1,4 +1,4 @@
-"""Stores batches of the configuration, which exist since release 0.13, and checks that each can be undone as a whole."""
+"""Stores batches of the configuration, which exist since release 0.13, and checks that each is undone whole."""
 
 from __future__ import annotations
 

@@ -93,9 +93,12 @@ async fn an_old_gateway_with_a_read_token_does_not_serve_a_route_with_secrets() 
     let _gateway = Process::start("gateway", &mut command, &cluster.directory().join("gateway.log"), None);
 
     let http = http_client().build().unwrap();
-    for (path, error) in
-        [("/", "no_nodes"), ("/admin", "maintenance"), ("/Admin", "maintenance"), ("/api", "maintenance")]
-    {
+    for (path, error) in [
+        ("/", "no_nodes"),
+        ("/admin", "secrets_withheld"),
+        ("/Admin", "secrets_withheld"),
+        ("/api", "secrets_withheld"),
+    ] {
         eventually(path, TIMEOUT, async || {
             let response = http.get(format!("http://{ip}:8080{path}")).send().await;
             response.is_ok_and(|response| response.headers()["x-kenger-gateway-error"] == error)

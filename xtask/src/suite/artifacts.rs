@@ -78,7 +78,11 @@ impl Suite {
 
     fn upgraded_applications(&self) -> Result<Done, Outcome> {
         let mut pytest = self.pytest(&self.current_step, &[])?;
-        for (variable, commit) in [(BIN_0_10, upgrade::RELEASE_0_10), (BIN_0_11, upgrade::RELEASE_0_11), (BIN_0_12, upgrade::RELEASE_0_12)] {
+        for (variable, commit) in [
+            (BIN_0_10, upgrade::RELEASE_0_10),
+            (BIN_0_11, upgrade::RELEASE_0_11),
+            (BIN_0_12, upgrade::RELEASE_0_12),
+        ] {
             pytest.env(variable, upgrade::build(&self.root, commit).map_err(Outcome::Failed)?);
         }
         Ok(self.run(&mut pytest))
