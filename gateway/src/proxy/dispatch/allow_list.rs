@@ -28,9 +28,10 @@ pub(super) fn admits(networks: &[Network], origin: Origin, hidden: &HiddenClient
     let is_own_machine = |client: &IpAddr| origin.address.is_loopback() && LOCALHOST.contains(client);
     let named = origin.hearsay.client.filter(|client| !is_own_machine(client));
     if named.is_some_and(|client| contains(client) != is_admitted) {
-        // An operator who lists a proxy's exact address admits all its clients on purpose. A bridge or loopback address may be
-        // listed only for the programs on the machine.
-        let is_intended = names(origin.address) && !origin.is_bridge && !origin.address.is_loopback();
+        // An operator who lists a proxy's exact address admits all its clients on purpose. A bridge or `localhost` may be
+        // listed only for the programs on the machine, and tunnels connect from there by default. Another loopback address is
+        // one that a proxy was told to bind.
+        let is_intended = names(origin.address) && !origin.is_bridge && !LOCALHOST.contains(&origin.address);
         if !is_intended {
             hidden.untrusted_proxy.record(origin.address);
             return false;
@@ -87,7 +88,12 @@ mod tests {
             (&[OFFICE], TUNNEL, OFFICE, false, true),
             (&[OFFICE, BRIDGE], BRIDGE, STRANGER, false, true),
             (&["127.0.0.1"], "127.0.0.1", STRANGER, false, true),
+            (&["::1"], "::1", STRANGER, false, true),
             (&["127.0.0.0/8"], "127.0.0.1", "::1", true, false),
+            (&["127.0.0.0/8"], "127.0.0.2", STRANGER, false, true),
+            (&["127.0.0.1", "127.0.0.2"], "127.0.0.2", STRANGER, true, false),
+            (&["127.0.0.1", "127.0.0.2"], "127.0.0.1", STRANGER, false, true),
+            (&["127.0.0.2"], "127.0.0.1", "127.0.0.2", false, true),
             (&[PRIVATE, OFFICE], TUNNEL, OFFICE, true, false),
             (&[OFFICE], TUNNEL, STRANGER, false, false),
             (&[TUNNEL], TUNNEL, STRANGER, true, false),
