@@ -123,8 +123,8 @@ Examples:
   For a member whose settings you have written:
     kenger restore kenger.backup --config member.toml
 
-Exit codes: 0 success · 1 not confirmed · 64 invalid settings, or the wrong member or secret ·
-74 the backup or the data directory cannot be used
+Exit codes: 0 success · 1 not confirmed · 64 invalid settings, the wrong member or secret, or no
+choice about later tokens · 74 the backup or the data directory cannot be used
 ";
 
 const RECOVER_EXAMPLES: &str = "\

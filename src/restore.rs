@@ -7,7 +7,6 @@ use std::process::ExitCode;
 
 use clap::Args;
 use futures_util::future::join_all;
-use kenger_api::restore::{CurrentTokens, keep_tokens, open_access, prepare};
 use kenger_cluster::backup::{self, BackupError, BackupFile, ReplacedState, Survivor};
 use kenger_cluster::state::State;
 use kenger_cluster::{Env, Inheritance, Member, MemberConfig, PIN_FILE, StartError, doctor, inheritance};
@@ -18,17 +17,12 @@ use kenger_types::{Invalid, MemberId, Timestamp};
 use thiserror::Error;
 
 use crate::machine;
-use crate::machine::later_tokens::{self, NOTHING_TO_KEEP};
 use crate::machine::owner::DirectoryOwner;
-use crate::machine::restore::{MachineArgs, Restore, describe_applications};
+use crate::machine::restore::{MachineArgs, Restore};
+use crate::machine::restore_plan::{AS_OF_BACKUP, Plan, TokenChoice};
 use crate::settings::{self, Arguments};
 
-const AS_OF_BACKUP: &str =
-    "as of the backup: later revocations are undone, so repeat them. Tokens issued since are lost";
-const AS_OF_DIRECTORY: &str =
-    "as of the newer data directory: repeat any revocation that this member has missed";
-const AS_OF_DRY_RUN: &str = "as of the backup. The restore itself keeps closed what a newer data directory has closed, and names the tokens that it would lose";
-const AS_OF_SURVIVOR: &str = "as of the last entry: repeat any later revocation";
+const AS_OF_SURVIVOR: &str = "as of the last entry: repeat any later revocation, password or allow list";
 
 #[derive(Args)]
 pub(crate) struct RestoreCommand {
@@ -38,9 +32,8 @@ pub(crate) struct RestoreCommand {
     /// Copy of the lost server's /etc/kenger/peer-secret
     #[arg(long, visible_alias = "secret-file", value_name = "FILE")]
     secret: Option<PathBuf>,
-    /// Keep the active tokens that were issued after the backup; needs the newer data directory
-    #[arg(long)]
-    keep_tokens: bool,
+    #[command(flatten)]
+    tokens: TokenChoice,
     #[command(flatten)]
     options: Options,
     #[command(flatten)]
@@ -74,6 +67,8 @@ enum Problem {
     /// The command cannot be carried out like this.
     #[error("{0}")]
     Refused(String),
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("nothing was done")]
@@ -84,7 +79,7 @@ impl Problem {
     fn exit_code(&self) -> u8 {
         match self {
             Problem::Backup(_) | Problem::Start(_) | Problem::Io(_) => exit::IO,
-            Problem::Refused(_) => exit::USAGE,
+            Problem::Refused(_) | Problem::Invalid(_) => exit::USAGE,
             Problem::Declined => exit::DECLINED,
         }
     }
@@ -113,19 +108,16 @@ pub(crate) fn restore(command: &RestoreCommand) -> ExitCode {
 }
 
 fn restore_machine(command: &RestoreCommand) -> Result<ExitCode, Problem> {
-    let RestoreCommand { file, secret, keep_tokens, options, machine } = command;
+    let RestoreCommand { file, secret, tokens, options, machine } = command;
     let backup = if options.dry_run { describe(file)? } else { BackupFile::read(&Env::system(), file)? };
     let secret = secret.as_deref();
     secret.map_or(Ok(()), |secret| check_secret(secret, backup.state()))?;
 
-    if options.dry_run {
-        print_open(backup.state(), AS_OF_DRY_RUN)?;
-        describe_applications(backup.state(), None);
-        return Ok(exit::OK.into());
-    }
-    Ok(kenger_deploy::block_on(
-        Restore { file, backup: &backup, secret, keep_tokens: *keep_tokens, yes: options.yes }.run(machine),
-    ))
+    let restore = Restore { file, backup: &backup, secret, tokens: *tokens, yes: options.yes };
+    Ok(match options.dry_run {
+        true => kenger_deploy::block_on(restore.dry_run(machine)),
+        false => kenger_deploy::block_on(restore.run(machine)),
+    })
 }
 
 /// Fails unless a new member with this secret could unseal the state's keys.
@@ -183,7 +175,7 @@ fn describe(file: &Path) -> Result<BackupFile, Problem> {
 }
 
 fn restore_to(command: &RestoreCommand, config: &MemberConfig) -> Result<(), Problem> {
-    let RestoreCommand { file, keep_tokens, options, .. } = command;
+    let RestoreCommand { file, tokens, options, .. } = command;
     let (env, mut backup) = (Env::system(), describe(file)?);
     let MemberConfig { id, members, data_dir, .. } = config;
     if config.joins {
@@ -201,12 +193,15 @@ fn restore_to(command: &RestoreCommand, config: &MemberConfig) -> Result<(), Pro
     }
     let _owner = DirectoryOwner::assume(data_dir)?;
     let running = ids(block_on(running_members(&env, config))?.into_iter());
-    // Reading the store writes to it.
-    if options.dry_run {
-        print_open(backup.state(), AS_OF_DRY_RUN)?;
+    let plan = if options.dry_run {
+        Some(block_on(Plan::preview(&backup, config, *tokens))??)
     } else if running.is_none() {
-        adjust_access(&env, &mut backup, config, *keep_tokens)?;
-    }
+        ReplacedState::check_unused(&env, data_dir)?;
+        Some(block_on(Plan::apply(&mut backup, config, *tokens))??)
+    } else {
+        None
+    };
+    plan.iter().try_for_each(|plan| print_line(&plan.text()))?;
     print_inheritance(config, backup.state())?;
     let used_by = Member::joined_as(&env, data_dir);
     let used = !matches!(used_by, Ok(None));
@@ -222,7 +217,14 @@ fn restore_to(command: &RestoreCommand, config: &MemberConfig) -> Result<(), Pro
     }
     if let Some(running) = running {
         let why = format!("stop all members first; of the others, these still run: {running}");
-        return if options.dry_run { print_line(&format!("\n{why}.")) } else { Err(Problem::Refused(why)) };
+        // A backup can be checked while its cluster runs.
+        if !options.dry_run {
+            return Err(Problem::Refused(why));
+        }
+        print_line(&format!("\n{why}."))?;
+    }
+    if let Some(why) = plan.as_ref().and_then(Plan::obstacle) {
+        return Err(Problem::Refused(why));
     }
     if options.dry_run {
         return Ok(());
@@ -242,46 +244,8 @@ fn restore_to(command: &RestoreCommand, config: &MemberConfig) -> Result<(), Pro
     ))
 }
 
-/// Closes in the backup what the replaced state has closed, keeps its new tokens on request, and prints the result.
-fn adjust_access(
-    env: &Env,
-    backup: &mut BackupFile,
-    config: &MemberConfig,
-    keeps_tokens: bool,
-) -> Result<(), Problem> {
-    ReplacedState::check_unused(env, &config.data_dir)?;
-    let read = block_on(ReplacedState::read(env, backup, &config.data_dir, config.store))?;
-    if let Err(error) = &read {
-        print("warning", format!("the revocations in the data directory cannot be read: {error}"))?;
-    }
-
-    let replaced = read.as_ref().ok().and_then(Option::as_ref);
-    let newer = replaced.filter(|replaced| replaced.is_newer()).map(ReplacedState::state);
-    if keeps_tokens && newer.is_none() {
-        return Err(Problem::Refused(NOTHING_TO_KEEP.to_owned()));
-    }
-    let refused = |error: Invalid| Problem::Refused(error.to_string());
-    let closed = prepare(backup, replaced, now()).map_err(refused)?;
-    closed.into_iter().try_for_each(|line| print("closed", line))?;
-
-    let Some(newer) = newer else { return print_open(backup.state(), AS_OF_BACKUP) };
-    print_open(backup.state(), AS_OF_DIRECTORY)?;
-
-    let later = CurrentTokens::of(newer, now()).missing_from(backup.state());
-    later_tokens::describe(&later, keeps_tokens).iter().try_for_each(print_line)?;
-    if keeps_tokens {
-        keep_tokens(backup, newer, now()).map_err(refused)?;
-    }
-    Ok(())
-}
-
 fn print_open(state: &State, advice: &str) -> Result<(), Problem> {
-    open_access(state, now()).into_iter().try_for_each(|line| print("open", line))?;
-    print("access", advice)
-}
-
-fn now() -> Timestamp {
-    Timestamp::from_unix_ms(Env::system().unix_ms())
+    print_line(&Plan::of_state(state, advice).text())
 }
 
 /// Returns the other members that run and belong to a cluster.

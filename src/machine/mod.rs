@@ -2,7 +2,7 @@
 //! edit. The crate `kenger-deploy` knows where those are, and runs applications on the server.
 //!
 //! Modules use each other in one direction: [`nat`], [`owner`], [`secret`], [`services`] ← [`firewall`], [`foreground`] ← [`setup`] ←
-//! [`init`], [`join`], [`invite`], [`later_tokens`], [`retire`] ← [`restore`]. [`compose`] has the services of the Compose files, and no
+//! [`init`], [`join`], [`invite`], [`restore_plan`], [`retire`] ← [`restore`]. [`compose`] has the services of the Compose files, and no
 //! other module uses it.
 
 pub(crate) mod compose;
@@ -11,10 +11,10 @@ mod foreground;
 pub(crate) mod init;
 pub(crate) mod invite;
 pub(crate) mod join;
-pub(crate) mod later_tokens;
 mod nat;
 pub(crate) mod owner;
 pub(crate) mod restore;
+pub(crate) mod restore_plan;
 pub(crate) mod retire;
 pub(crate) mod secret;
 mod services;

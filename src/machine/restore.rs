@@ -20,10 +20,12 @@ use kenger_types::api::NodeDelete;
 use kenger_types::inventory::DeployCommands;
 use kenger_types::{ClusterId, Share, Timestamp, parse};
 
-use super::later_tokens::{self, NOTHING_TO_KEEP};
+use super::owner::DirectoryOwner;
+use super::restore_plan::{AS_OF_BACKUP, Plan, TokenChoice};
 pub(crate) use super::setup::MachineArgs;
 use super::setup::Setup;
 use super::{init, secret};
+use crate::settings::{self, Arguments};
 
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
 const NOT_IN_BACKUP: &str = "
@@ -37,13 +39,39 @@ pub(crate) struct Restore<'a> {
     pub(crate) backup: &'a BackupFile,
     /// A file whose secret unseals the backup.
     pub(crate) secret: Option<&'a Path>,
-    pub(crate) keep_tokens: bool,
+    pub(crate) tokens: TokenChoice,
     pub(crate) yes: bool,
 }
 
 impl Restore<'_> {
     pub(crate) async fn run(&self, machine: &MachineArgs) -> Result<()> {
         machine.set_up(async |setup| self.restore(setup).await).await
+    }
+
+    /// Shows what [`Restore::run`] would do. Needs neither systemd nor root, so that a backup can be checked on any machine.
+    pub(crate) async fn dry_run(&self, machine: &MachineArgs) -> Result<()> {
+        let plan = self.preview(&machine.layout()?).await?;
+        say(&plan.text());
+        describe_applications(self.backup.state(), None);
+        plan.obstacle().map_or(Ok(()), |why| Err(CommandError::Usage(why)))
+    }
+
+    /// Compares the backup with this machine's member, without stopping it.
+    async fn preview(&self, layout: &Layout) -> Result<Plan> {
+        let file = layout.settings(Service::Member).to_string_lossy().into_owned();
+        let Ok(loaded) = Arguments::<settings::Member>::from_file(file).load() else {
+            if layout.has(Service::Member) {
+                warn(
+                    "cannot read the member's settings, so its data directory is not compared with the backup",
+                );
+            }
+            return Ok(Plan::of_state(self.backup.state(), AS_OF_BACKUP));
+        };
+
+        let config = loaded.config.member;
+        let _owner = DirectoryOwner::assume(&config.data_dir)?;
+        let plan = Plan::preview(self.backup, &config, self.tokens).await;
+        plan.map_err(|error| CommandError::Usage(error.to_string()))
     }
 
     async fn restore(&self, setup: &Setup<'_>) -> Result<()> {
@@ -59,13 +87,15 @@ impl Restore<'_> {
                            member's settings. If the secret is lost, run `kenger init` first";
             return Err(CommandError::Usage(message.to_owned()));
         }
-        if is_new && self.keep_tokens {
-            return Err(CommandError::Usage(NOTHING_TO_KEEP.to_owned()));
-        }
-        // Before the question, so that the operator can still add the flag. The restore itself lists them again.
-        if !is_new && !self.yes {
-            let tokens = later_tokens::find(layout, self.backup).await.unwrap_or_default();
-            later_tokens::describe(&tokens, self.keep_tokens).iter().for_each(|line| say(line));
+        // Before the question, and before the member stops. The restore itself shows its plan again.
+        if !is_new {
+            let plan = self.preview(layout).await?;
+            if !self.yes || plan.obstacle().is_some() {
+                say(&plan.text());
+            }
+            if let Some(why) = plan.obstacle() {
+                return Err(CommandError::Usage(why));
+            }
         }
         if !is_new || layout.context()?.is_some() {
             let written_at = Timestamp::from_unix_ms(self.backup.written_at_ms());
@@ -110,7 +140,7 @@ impl Restore<'_> {
         let config = format!("--config={}", layout.settings(Service::Member).display());
         let file = self.file.to_string_lossy();
         let mut arguments = vec!["restore", "--yes", &config];
-        arguments.extend(self.keep_tokens.then_some("--keep-tokens"));
+        arguments.extend(self.tokens.flag());
         arguments.extend(["--", &file]);
         let output =
             systemd::run(&systemd::own_path()?.to_string_lossy(), &arguments).await.map_err(|error| {
@@ -182,7 +212,7 @@ async fn describe_retirement(layout: &Layout, admin: &Client, state: &State) -> 
 }
 
 /// Prints the command of each application, and what else the operator must bring. With the secret, restores their settings.
-pub(crate) fn describe_applications(state: &State, secret: Option<&PeerSecret>) {
+fn describe_applications(state: &State, secret: Option<&PeerSecret>) {
     let mut lines = Vec::new();
     for namespace in state.namespaces() {
         let name = &namespace.name;

@@ -61,15 +61,17 @@ fn listener(text: &str) -> Result<Listener, String> {
 }
 
 impl MachineArgs {
+    pub(super) fn layout(&self) -> Result<Layout> {
+        if self.foreground { Layout::foreground(self.dir.as_deref()) } else { Ok(Layout::System) }
+    }
+
     /// Runs `steps`, and in the foreground mode the services after them.
     pub(super) async fn set_up(&self, steps: impl AsyncFnOnce(&Setup<'_>) -> Result<()>) -> Result<()> {
-        let layout = if self.foreground {
-            Layout::foreground(self.dir.as_deref())?
-        } else {
+        let layout = self.layout()?;
+        if !self.foreground {
             systemd::require("add --foreground to run the same setup in this terminal")?;
             systemd::program()?;
-            Layout::System
-        };
+        }
         let _lock = layout.lock("setup")?;
 
         if !self.foreground {

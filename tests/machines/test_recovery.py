@@ -109,7 +109,8 @@ def restore_and_roll_back(machine):
         assert "later" in machine.sh("kengerctl ns list")
 
     # This backup has none of the machine's tokens.
-    machine.sh("kenger restore first.backup --yes")
+    assert "--drop-tokens" in machine.sh("kenger restore first.backup --yes", code=64)
+    machine.sh("systemctl is-active kenger-member; kenger restore first.backup --yes --drop-tokens")
     wait_for_health(machine)
 
     assert re.search(r'open +token "ci"', machine.sh(f"{EMPTY_DIRECTORY}; {RESTORE} --yes"))

@@ -142,3 +142,35 @@ async fn one_command_restores_a_machine() {
     new.redirects().await;
     assert_eq!(new.json("tls status")["required"], true);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_of_a_machine_keeps_a_newer_allow_list_and_needs_a_choice_about_tokens() {
+    let machine = Machine::new(5);
+    let mut running = machine.set_up("init");
+    machine.output("ctl route set shop.test shop");
+    machine.output("ctl backup backup");
+    machine.output("ctl route set shop.test --allow-from 127.0.0.9");
+    machine.output("ctl token create later --role read");
+
+    let assert_is_undecided = |flag: &str| {
+        let output = machine.kenger(&format!("restore backup --foreground {flag}")).output().unwrap();
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        assert_eq!(output.status.code(), Some(64), "{printed}");
+        for line in
+            ["shop.test keeps its newer allow list", "lost        token \"later\"", "or --drop-tokens"]
+        {
+            assert!(printed.contains(line), "{printed}");
+        }
+    };
+    assert_is_undecided("--dry-run");
+    assert!(
+        machine.output("restore backup --foreground --dry-run --keep-tokens").contains("kept        token")
+    );
+    running.signal(Signal::SIGINT);
+    assert_eq!(running.exit_code(), Some(0));
+    assert_is_undecided("--yes");
+
+    let _running = machine.set_up("restore backup --yes --drop-tokens");
+    assert_eq!(machine.json("route list")[0]["spec"]["allow_from"][0], "127.0.0.9/32");
+    assert!(!machine.output("ctl token list").contains("later"));
+}

@@ -7,7 +7,7 @@ use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 
 use crate::recovery::run;
-use crate::support::{Cluster, TOKEN, eventually};
+use crate::support::{Cluster, TOKEN, eventually, text};
 
 fn request(cluster: &Cluster, method: Method, path: &str) -> RequestBuilder {
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
@@ -50,7 +50,7 @@ async fn back_up(cluster: &Cluster, name: &str) -> String {
 async fn restore(cluster: &mut Cluster, files: &[&str]) -> String {
     let mut printed = String::new();
     for file in files {
-        let (code, output) = run(cluster, 1, "restore", &[file, "--yes"]);
+        let (code, output) = run(cluster, 1, "restore", &[file, "--yes", "--drop-tokens"]);
         assert_eq!(code, 0, "{output}");
         printed = output;
     }
@@ -166,7 +166,7 @@ async fn a_restore_that_is_rolled_back_keeps_the_ca_and_the_later_tokens() {
     let later = admin(&cluster, "shop").await;
     cluster.kill(1);
     assert!(cluster.data_dir(1).join("generated-secret").exists());
-    assert_eq!(run(&cluster, 1, "restore", &[&file, "--yes"]).0, 0);
+    assert_eq!(run(&cluster, 1, "restore", &[&file, "--yes", "--drop-tokens"]).0, 0);
 
     let restored = cluster.directory().join("restored");
     fs::rename(cluster.data_dir(1), &restored).unwrap();
@@ -195,13 +195,22 @@ async fn tokens_issued_after_the_backup_are_named_first_and_kept_only_on_request
     cluster.kill(1);
 
     let tokens = ["token \"shop-2\" (admin)", "token \"edge\" (admin)", "1 of the tokens in api_tokens"];
-    for (flags, fate) in [(&[][..], "lost"), (&["--keep-tokens"], "kept")] {
+    for flags in [&[][..], &["--yes"], &["--dry-run"]] {
+        let (code, output) = run(&cluster, 1, "restore", &[&[&*file], flags].concat());
+        assert!(code == 64 && output.contains("add --keep-tokens or --drop-tokens"), "{output}");
+        assert!(tokens.iter().all(|token| output.contains(&format!("lost        {token}"))), "{output}");
+    }
+    assert_eq!(run(&cluster, 1, "restore", &[&file, "--yes", "--keep-tokens", "--drop-tokens"]).0, 64);
+    assert_eq!(run(&cluster, 1, "restore", &[&file, "--dry-run", "--drop-tokens"]).0, 0);
+    assert!(!cluster.data_dir(1).join("replaced-1").exists());
+
+    for (flags, fate) in [(&["--drop-tokens"][..], "lost"), (&["--keep-tokens"], "kept")] {
         let (code, output) = run(&cluster, 1, "restore", &[&[&*file], flags].concat());
         assert!(code == 64 && output.contains("use --yes"), "{output}");
         assert!(tokens.iter().all(|token| output.contains(&format!("{fate}        {token}"))), "{output}");
     }
 
-    for (flags, is_kept) in [(&["--yes", "--keep-tokens"][..], true), (&["--yes"], false)] {
+    for (flags, is_kept) in [(&["--yes", "--keep-tokens"][..], true), (&["--yes", "--drop-tokens"], false)] {
         let (code, output) = run(&cluster, 1, "restore", &[&[&*file], flags].concat());
         assert_eq!(code, 0, "{output}");
         restore(&mut cluster, &[]).await;
@@ -215,7 +224,112 @@ async fn tokens_issued_after_the_backup_are_named_first_and_kept_only_on_request
         cluster.kill(1);
     }
 
-    fs::remove_dir_all(cluster.data_dir(1)).unwrap();
-    let (code, output) = run(&cluster, 1, "restore", &[&file, "--yes", "--keep-tokens"]);
-    assert!(code == 64 && output.contains("nothing was restored"), "{output}");
+    for flags in [&["--yes", "--keep-tokens"][..], &["--yes", "--drop-tokens"], &["--yes"]] {
+        fs::remove_dir_all(cluster.data_dir(1)).unwrap();
+        let (code, output) = run(&cluster, 1, "restore", &[&[&*file], flags].concat());
+        assert!(code == 0 && output.contains("as of the backup"), "{output}");
+    }
+}
+
+/// Returns the lines that compare the backup with the data directory.
+fn plan(output: &str) -> Vec<&str> {
+    let titles = ["warning ", "closed ", "open ", "access ", "reverted ", "lost ", "kept "];
+    output.lines().filter(|line| titles.iter().any(|title| line.starts_with(title))).collect()
+}
+
+/// Returns the spec of each route by its name.
+async fn routes(cluster: &Cluster) -> Value {
+    let routes = cluster.json("route list").await;
+    let routes = routes.as_array().unwrap().iter();
+    routes.map(|route| (route["name"].as_str().unwrap(), route["spec"].clone())).collect()
+}
+
+#[tokio::test]
+async fn newer_passwords_and_allow_lists_stay_and_what_goes_back_is_listed_first() {
+    let mut cluster = Cluster::start(1).await;
+    let password = |salt: &str| {
+        let file = cluster.directory().join(salt);
+        fs::write(&file, format!("ann:$apr1${salt}${}", "a".repeat(22))).unwrap();
+        format!("--password-file {}", file.display())
+    };
+    let (old, new) = (password("old"), password("new"));
+    for line in [
+        "route set shop.test shop",
+        "route set wiki.test wiki",
+        &format!("route set staff.test staff {old}"),
+        "route set office.test office --allow-from 127.0.0.0/8",
+        "config batch db.user=first-user db.url=first-url db.pool=8",
+        "node register shop 127.0.0.2:9 --meta version=v1",
+        "node register shop 127.0.0.3:9 --meta version=v2",
+        "split set shop v1=50% v2=50%",
+    ] {
+        cluster.json(line).await;
+    }
+    let file = back_up(&cluster, "older.backup").await;
+
+    for line in [
+        &format!("route set shop.test/admin admin {new}"),
+        &format!("route set wiki.test {new}"),
+        &format!("route set staff.test {new}"),
+        "route set office.test --allow-from 127.0.0.1",
+        "route set blog.test blog",
+        "config batch db.user=second-user db.password=second-password --delete db.url",
+        "split set shop v1=100%",
+    ] {
+        cluster.json(line).await;
+    }
+    post(&cluster, TOKEN, "/api/upstream/namespace/update", json!({"name": "wiki", "new_name": "docs"}))
+        .await;
+    let mut expected = routes(&cluster).await;
+    expected.as_object_mut().unwrap().remove("blog.test");
+    expected["shop.test/admin"]["namespace"] = json!("shop");
+    expected["wiki.test"]["namespace"] = json!("wiki");
+
+    let (code, while_running) = run(&cluster, 1, "restore", &[&file, "--dry-run"]);
+    assert_eq!(code, 0, "{while_running}");
+    cluster.kill(1);
+    let manifest = || fs::read(cluster.data_dir(1).join("store.json")).unwrap();
+    let before = manifest();
+    // As in a container, only the data directory is writable.
+    let entries = || fs::read_dir(cluster.data_dir(1)).unwrap().count();
+    let entries_before = entries();
+    let mut command = cluster.member_command(1, "restore");
+    command.args([&file, "--dry-run"]).env("TMPDIR", cluster.directory().join("missing"));
+    let dry_run = command.output().unwrap();
+    assert!(dry_run.status.success() && manifest() == before && entries() == entries_before, "{dry_run:?}");
+    let dry_run = text(&dry_run.stdout);
+
+    let (code, question) = run(&cluster, 1, "restore", &[&file]);
+    assert!(code == 64 && question.contains("use --yes"), "{question}");
+    let (code, output) = run(&cluster, 1, "restore", &[&file, "--yes"]);
+    assert_eq!(code, 0, "{output}");
+
+    cluster.start_member(1);
+    cluster.wait_until_ready(1).await;
+    assert_eq!(routes(&cluster).await, expected);
+    assert_eq!(cluster.json("config get db.user").await["value"], "first-user");
+
+    let mut listed = plan(&output);
+    listed.retain(|line| line.starts_with("closed") || line.starts_with("reverted"));
+    assert_eq!(
+        listed,
+        [
+            "closed      route office.test keeps its newer allow list",
+            "closed      route shop.test/admin keeps its newer password",
+            "closed      route staff.test keeps its newer password",
+            "closed      route wiki.test keeps its newer password",
+            "reverted    key db.password is deleted",
+            "reverted    key db.url returns",
+            "reverted    key db.user changes",
+            "reverted    route blog.test is deleted",
+            "reverted    route shop.test/admin changes",
+            "reverted    route wiki.test changes",
+            "reverted    namespace docs is named wiki again",
+            "reverted    split of shop, from v1=100% to v1=50% v2=50%",
+        ]
+    );
+    for shown in [&while_running, &dry_run, &question, &output] {
+        assert_eq!(plan(shown), plan(&output));
+        assert!(["first-", "second-", "apr1"].iter().all(|secret| !shown.contains(secret)), "{shown}");
+    }
 }

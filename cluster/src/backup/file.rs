@@ -93,6 +93,7 @@ pub struct BackupError {
 }
 
 /// A backup file whose checksums are right.
+#[derive(Clone)]
 pub struct BackupFile {
     bytes: u64,
     head: BackupHead,

@@ -26,6 +26,6 @@ pub(crate) use file::sample;
 pub use file::{Backup, BackupError, BackupFile, directory_key};
 pub use schedule::Schedule;
 pub(crate) use seed::Seed;
-pub use seed::{is_superseded, restore};
+pub use seed::{COPY_PREFIX, is_replaced_by_restore, is_superseded, restore};
 pub use succession::ReplacedState;
 pub use survivor::{LastEntry, Survivor};

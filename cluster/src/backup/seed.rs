@@ -22,6 +22,8 @@ const NEW: &str = ".new";
 
 /// The earlier content of a data directory is moved to a folder with this prefix and a number.
 const REPLACED_PREFIX: &str = "replaced-";
+/// The prefix of a temporary copy of a data directory inside itself. A restore leaves it alone, as it does earlier content.
+pub const COPY_PREFIX: &str = "replaced-copy-";
 const REPLACED_MAX: u32 = 1_000;
 
 /// A backup file in a data directory. The member founds a new cluster with its state.
@@ -138,12 +140,15 @@ impl Seed {
     /// Lists everything that does not stay in the data directory.
     fn earlier_content(self, disk: &dyn Disk, directory: &Path) -> io::Result<Vec<String>> {
         let own = self.new_name();
-        let stays = |name: &String| {
-            [LOCK_FILE, RESERVE_FILE, GENERATED_SECRET_FILE, "lost+found", &own].contains(&name.as_str())
-                || name.starts_with(REPLACED_PREFIX)
-        };
-        Ok(disk.names(directory)?.into_iter().filter(|name| !stays(name)).collect())
+        let names = disk.names(directory)?.into_iter();
+        Ok(names.filter(|name| *name != own && is_replaced_by_restore(name)).collect())
     }
+}
+
+/// Returns whether an entry of a data directory belongs to the state that a restore moves away.
+pub fn is_replaced_by_restore(name: &str) -> bool {
+    ![LOCK_FILE, RESERVE_FILE, GENERATED_SECRET_FILE, "lost+found"].contains(&name)
+        && !name.starts_with(REPLACED_PREFIX)
 }
 
 /// Returns the path of a new folder.

@@ -54,7 +54,7 @@ pub(crate) fn check_not_issued(list: &Value, state: &State) -> Result<(), String
     ))
 }
 
-pub(crate) fn hashes_in(list: &Value) -> impl Iterator<Item = TokenHash> {
+fn hashes_in(list: &Value) -> impl Iterator<Item = TokenHash> {
     list.as_array().into_iter().flatten().filter_map(|item| parse_hash(item.as_str()?))
 }
 

@@ -1,22 +1,25 @@
 //! Keeps a restored backup from granting access that has been withdrawn since, and lists the access that it grants
 //! or loses.
 
+mod restrictions;
+mod reverted;
+
 use std::collections::{BTreeSet, HashSet};
 
 use kenger_cluster::backup::{BackupFile, ReplacedState};
 use kenger_cluster::state::{Command, ConfigWrite, ResourceWrite, State, Typed};
 use kenger_types::config::{API_TOKENS, ConfigValue, ValueType};
-use kenger_types::token::{Rights, TokenInfo, TokenSource, TokenStatus};
+use kenger_types::token::Rights;
 use kenger_types::webhook::WebhookStatus;
 use kenger_types::{Invalid, NamespaceName, ServiceVersion, Share, Timestamp};
-use serde_json::Value;
 
+pub use self::reverted::reverted;
 use crate::access::api_tokens;
 use crate::access::issued::{IssuedToken, TokenEnd};
 use crate::access::session::Session;
 use crate::operations::inventory::StoredClaim;
 use crate::tls::TlsMode;
-use crate::token::{TOKENS_MAX, TokenHash};
+use crate::token::TOKENS_MAX;
 
 /// Prepares a backup for its restore: ends all sessions, and closes what the replaced state has closed. Returns a line
 /// about each thing that it has taken from that state.
@@ -56,6 +59,10 @@ pub fn prepare(
 
     if let Some(newer) = replaced.filter(|replaced| replaced.is_newer()).map(ReplacedState::state) {
         writes.extend(later_ended_tokens(backup.state(), newer)?);
+        let (routes, kept) = restrictions::keep(backup.state(), newer)?;
+        writes.extend(routes);
+        closed.extend(kept);
+
         if TlsMode::of(newer).required && !TlsMode::of(backup.state()).required {
             writes.push(ResourceWrite::put(TlsMode::RESOURCE, &TlsMode::of(newer))?);
             closed.push("plaintext (`tls require`)".to_owned());
@@ -70,43 +77,28 @@ pub fn prepare(
     Ok(closed)
 }
 
-/// The tokens of a cluster that a backup is about to replace.
-pub struct CurrentTokens {
-    /// As `token/list` has them.
-    pub listed: Vec<TokenInfo>,
-    /// The value of the entry `api_tokens`.
-    pub api_tokens: Option<Value>,
+/// Returns a line about each active token that only the newer state has.
+pub fn later_tokens(restored: &State, newer: &State, now: Timestamp) -> Vec<String> {
+    let issued = issued_after(restored, newer, now).into_iter();
+    let issued = issued.map(|token| describe(token.record.key.name.as_str(), &token.value.terms.rights));
+    let listed = listed_after(restored, newer);
+    issued.chain((listed > 0).then(|| format!("{listed} of the tokens in {API_TOKENS}"))).collect()
 }
 
-impl CurrentTokens {
-    pub fn of(state: &State, now: Timestamp) -> Self {
-        let issued = state.resources::<IssuedToken>();
-        Self {
-            listed: issued.map(|token| token.value.info(token.record.key.name.as_str(), now)).collect(),
-            api_tokens: state.config_entry(API_TOKENS).map(|entry| entry.value.value()),
-        }
-    }
+fn issued_after(restored: &State, newer: &State, now: Timestamp) -> Vec<Typed<IssuedToken>> {
+    let is_later = |token: &Typed<IssuedToken>| {
+        let earlier = restored.resource::<IssuedToken>(token.record.key.name.as_str());
+        earlier.is_none_or(|earlier| earlier.value.created_at != token.value.created_at)
+    };
+    newer
+        .resources::<IssuedToken>()
+        .filter(|token| token.value.end(now).is_none() && is_later(token))
+        .collect()
+}
 
-    /// Returns a line about each active token that the backup's state lacks.
-    pub fn missing_from(&self, restored: &State) -> Vec<String> {
-        let issued = self.issued_after(restored).map(|token| describe(&token.name, &token.rights));
-        let listed = self.listed_after(restored).len();
-        issued.chain((listed > 0).then(|| format!("{listed} of the tokens in {API_TOKENS}"))).collect()
-    }
-
-    fn issued_after(&self, restored: &State) -> impl Iterator<Item = &TokenInfo> {
-        self.listed.iter().filter(|token| {
-            let earlier = restored.resource::<IssuedToken>(&token.name);
-            token.source == TokenSource::Issued
-                && token.status == TokenStatus::Active
-                && earlier.map(|earlier| earlier.value.created_at) != token.created_at
-        })
-    }
-
-    fn listed_after(&self, restored: &State) -> Vec<TokenHash> {
-        let known: HashSet<_> = api_tokens::hashes(restored).into_iter().collect();
-        self.api_tokens.iter().flat_map(api_tokens::hashes_in).filter(|hash| !known.contains(hash)).collect()
-    }
+fn listed_after(restored: &State, newer: &State) -> usize {
+    let known: HashSet<_> = api_tokens::hashes(restored).into_iter().collect();
+    api_tokens::hashes(newer).iter().filter(|hash| !known.contains(hash)).count()
 }
 
 /// After [`prepare`], adds the active tokens that only the newer state has. Machines keep their claims, by which
@@ -115,9 +107,9 @@ impl CurrentTokens {
 /// # Errors
 /// The backup's state rejects a change.
 pub fn keep_tokens(backup: &mut BackupFile, newer: &State, now: Timestamp) -> Result<(), Invalid> {
-    let current = CurrentTokens::of(newer, now);
     let restored = backup.state();
-    let names: BTreeSet<_> = current.issued_after(restored).map(|token| token.name.as_str()).collect();
+    let later = issued_after(restored, newer, now);
+    let names: BTreeSet<_> = later.iter().map(|token| token.record.key.name.as_str()).collect();
 
     let mut writes = Vec::new();
     for name in &names {
@@ -137,8 +129,7 @@ pub fn keep_tokens(backup: &mut BackupFile, newer: &State, now: Timestamp) -> Re
     let mut commands = vec![Command::write_resources(writes.into_iter().collect::<Result<Vec<_>, _>>()?)];
 
     // `prepare` has removed all that the newer list lacks.
-    if let Some(entry) = newer.config_entry(API_TOKENS).filter(|_| !current.listed_after(restored).is_empty())
-    {
+    if let Some(entry) = newer.config_entry(API_TOKENS).filter(|_| listed_after(restored, newer) > 0) {
         let writes = vec![ConfigWrite::put(&entry.key, &entry.value, Some(&entry.description))];
         commands.push(Command::WriteConfig { writes });
     }
