@@ -23,7 +23,11 @@ pub(crate) fn entry(entry: &AuditEntry, is_wide: bool) -> String {
         entry.action,
         actor(&entry.actor)
     );
-    format!("{}\n{}\n", plain_line(&heading), changes(&entry.changes, is_wide))
+    let more = match entry.more_changes {
+        0 => String::new(),
+        more => format!("    and {more} more in the same revision\n"),
+    };
+    format!("{}\n{}\n{more}", plain_line(&heading), changes(&entry.changes, is_wide))
 }
 
 fn actor(actor: &AuditActor) -> String {

@@ -30,6 +30,9 @@ pub struct AuditEntry {
     pub undoable: bool,
     /// The changed objects that the reader may see.
     pub changes: Vec<AuditChange>,
+    /// The number of further ones that a filter has left out. An undo reverts them too. Since release 0.14.
+    #[serde(default)]
+    pub more_changes: usize,
 }
 
 impl AuditEntry {
@@ -45,6 +48,7 @@ impl AuditEntry {
             undoes: None,
             undoable: false,
             changes: Vec::new(),
+            more_changes: 0,
         }
     }
 }

@@ -144,7 +144,10 @@ fn page(state: &State, caller: &Caller, query: &AuditQuery, filter: Filter<'_>) 
         }
 
         bytes += record.bytes();
-        page.entries.push(view::entry(record, &deltas, &secrets));
+        let mut entry = view::entry(record, &deltas, &secrets);
+        let readable = record.deltas.iter().filter(|delta| rights::may_read(caller, state, delta));
+        entry.more_changes = readable.count() - deltas.len();
+        page.entries.push(entry);
     }
     page
 }
