@@ -22,7 +22,7 @@ use crate::args::RolloutCommand;
 use crate::error::CommandError;
 use crate::output::Output;
 use promote::promote;
-use release::{find, path_lines, summary};
+use release::{find, path_lines, summary_after_change};
 use start::start;
 use status::{list, status};
 pub use wait::Progress;
@@ -57,7 +57,8 @@ pub(super) async fn run(
         RolloutCommand::Promote(args) => (args.ns.clone(), promote(client, args, output).await?),
         RolloutCommand::Abort { ns } => (ns.clone(), abort(client, select(ns), output).await?),
     };
-    output.done(&rollout, || format!("{}: {}", names(&ns, &rollout), summary(&rollout)))
+    let summary = summary_after_change(client, &ns, &rollout).await;
+    output.done(&rollout, || format!("{}: {summary}", names(&ns, &rollout)))
 }
 
 /// Aborts a rollout. If it is already done, says how to return to the old version.

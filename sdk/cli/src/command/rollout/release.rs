@@ -99,3 +99,8 @@ pub(super) fn suggestion(details: &RolloutDetails) -> Option<String> {
 pub(super) fn path_lines<'a>(label: &str, paths: impl IntoIterator<Item = &'a String>) -> String {
     paths.into_iter().map(|path| [label, ": ", &plain_line(path), "\n"].concat()).collect()
 }
+
+/// As [`summary`], for the rollout that a change has returned.
+pub(super) async fn summary_after_change(_: &Client, _: &NamespaceName, rollout: &Rollout) -> String {
+    summary(rollout)
+}
