@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use kenger_types::feed::{Change, NodeCause};
+use kenger_types::rollout_account::headline;
 use kenger_types::split::OTHER_VERSIONS;
 use kenger_types::{Namespace, Node, NodeStatus, Share};
 use maud::{Markup, html};
 
-use crate::format::{ago, join, version_text};
+use crate::format::{ago, join, version_text, without_direction_marks};
 use crate::language::Language;
 use crate::model::{PastChange, Viewer};
-use crate::rollout;
 
 /// The number of changes that a view shows.
 const SHOWN_MAX: usize = 8;
@@ -51,7 +51,7 @@ fn describe(language: Language, change: &Change) -> String {
 fn describe_namespace(language: Language, namespace: &Namespace) -> String {
     if let Some(rollout) = namespace.rollout.as_ref().filter(|it| it.changed_at == namespace.updated_at) {
         let [from, to] = [&rollout.from, &rollout.to].map(|version| version_text(version.as_str()));
-        let state = rollout::summary(language, rollout);
+        let state = without_direction_marks(&language.reason(&headline(rollout)));
         return say!(language, "{from} → {to}: {state}", "{from} → {to}：{state}");
     }
     match &namespace.split {

@@ -69,6 +69,19 @@ impl Flow<'_> {
         } }
     }
 
+    /// Returns true if an active rollout gives a version a share that may not be in effect.
+    fn is_only_planned(&self, version: &str) -> bool {
+        self.service.namespace.rollout.as_ref().zip(self.service.account()).is_some_and(
+            |(rollout, account)| {
+                let is_compared = [rollout.from.as_str(), rollout.to.as_str()].contains(&version);
+                is_compared
+                    && rollout.state.is_active()
+                    && rollout.step > 0
+                    && account.share != Some(rollout.share)
+            },
+        )
+    }
+
     fn version(&self, version: &str) -> Markup {
         let language = self.viewer.language;
         let name = self.service.name();
@@ -82,14 +95,17 @@ impl Flow<'_> {
         let shown: Vec<_> = own.take(NODES_MAX).collect();
         let more = counts.expected().saturating_sub(shown.len() as u64);
 
-        html! { li.idle[per_second == 0.0] {
+        html! { li.idle[per_second == 0.0] id=(format!("version-{version}")) {
             span.edge title=(language.of("Measured part of the traffic", "实测的流量占比")) {
                 @if total > 0.0 { (percent(per_second * 100.0 / total)) }
             }
             div.box {
                 div.heading {
                     b { i.(self.versions.color(version)) {} (version_text(version)) }
-                    span.badge { (share_text(language, self.service.namespace.split.as_ref(), version)) }
+                    span.badge {
+                        (share_text(language, self.service.namespace.split.as_ref(), version))
+                        @if self.is_only_planned(version) { (language.of(" planned", "（计划）")) }
+                    }
                 }
                 dl.stats {
                     div { dt { (language.of("req/s", "请求/秒")) } dd { (texts.per_second) } }

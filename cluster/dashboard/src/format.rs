@@ -19,10 +19,15 @@ const BAD_PERCENT: f64 = 1.0;
 /// Longer names of versions are cut in tables.
 const VERSION_CHARS_MAX: usize = 40;
 
-/// Returns a short text for a version. Leaves out characters that change the direction of the text around them.
+/// Returns a short text for a version.
 pub(crate) fn version_text(version: &str) -> String {
+    excerpt(&without_direction_marks(version_label(version)), VERSION_CHARS_MAX)
+}
+
+/// Leaves out characters that change the direction of the text around them.
+pub(crate) fn without_direction_marks(text: &str) -> String {
     let is_visible = |char: &char| !matches!(char, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    excerpt(&version_label(version).chars().filter(is_visible).collect::<String>(), VERSION_CHARS_MAX)
+    text.chars().filter(is_visible).collect()
 }
 
 /// Returns the beginning of a long text.

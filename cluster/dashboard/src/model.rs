@@ -13,11 +13,10 @@ use kenger_types::feed::Change;
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
 use kenger_types::problem::Problem;
 use kenger_types::rollout::{Rollout, RolloutState};
+use kenger_types::rollout_account::RolloutAccount;
 use kenger_types::split::OTHER_VERSIONS;
-use kenger_types::traffic::{Rates, VersionRate};
-use kenger_types::{
-    Extended, Namespace, NamespaceName, Node, NodeStatus, Revision, ServiceVersion, Share, Timestamp,
-};
+use kenger_types::traffic::{self, Rates, VersionRate};
+use kenger_types::{Extended, Namespace, NamespaceName, Node, NodeStatus, ServiceVersion, Share, Timestamp};
 
 use crate::health::{Health, NodeReports};
 use crate::history::History;
@@ -82,6 +81,7 @@ impl Viewer {
 /// Returns a rollout from v1 to v2 that has not begun its first step.
 #[cfg(test)]
 pub(crate) fn example_rollout(state: RolloutState) -> Rollout {
+    use kenger_types::Revision;
     use kenger_types::rollout::{Evidence, RolloutSettings};
 
     Rollout {
@@ -115,6 +115,8 @@ pub struct Figures {
     pub problems: Arc<Vec<Problem>>,
     /// `None` if the traffic is unknown, which is not the same as no traffic.
     pub rates: Option<Arc<Rates>>,
+    /// Namespaces without requests at their gateways, whose nodes have direct callers.
+    pub called_directly: Arc<BTreeSet<NamespaceName>>,
     pub history: Arc<History>,
     /// The present figures of active rollouts.
     pub rollouts: BTreeMap<NamespaceName, Extended<RolloutNow, RolloutDetails>>,
@@ -133,8 +135,8 @@ pub struct PastChange {
 #[derive(Debug, Clone)]
 pub struct Service {
     pub namespace: Namespace,
-    /// The reason of its last rollout.
-    pub rollout_reason: Option<Reason>,
+    /// Present if its last rollout is active or has just ended.
+    pub rollout_details: Option<RolloutDetails>,
     /// The token's role applies to it, and to all that are released together with it.
     pub may_steer: bool,
     /// By version; empty for nodes without one. Those with the most nodes, if there are very many.
@@ -143,7 +145,7 @@ pub struct Service {
     pub more_versions: usize,
     /// The sum over all versions.
     pub nodes: VersionNodes,
-    /// What its rollouts have done, oldest first. Empty in views without timelines or graphs.
+    /// What its rollouts have done, oldest first. Empty in views without graphs.
     pub events: Vec<RolloutEvent>,
 }
 
@@ -151,11 +153,8 @@ pub struct Service {
 #[derive(Debug, Clone)]
 pub struct RolloutEvent {
     pub at: Timestamp,
-    /// [`Rollout::id`]
-    pub rollout: Revision,
     pub to: ServiceVersion,
     pub state: RolloutState,
-    pub step: u8,
     pub share: Share,
 }
 
@@ -300,6 +299,10 @@ impl Service {
     pub(crate) fn name(&self) -> &NamespaceName {
         &self.namespace.name
     }
+
+    pub(crate) fn account(&self) -> Option<&RolloutAccount> {
+        self.rollout_details.as_ref()?.account.as_ref()
+    }
 }
 
 const COLORS: [&str; 8] = ["c0", "c1", "c2", "c3", "c4", "c5", "c6", "c7"];
@@ -383,16 +386,22 @@ impl Figures {
         self.rates.as_deref().filter(|rates| !self.is_unmeasured(rates, name))
     }
 
-    /// Returns true if a namespace has no rate, although a gateway may forward its requests.
     fn is_unmeasured(&self, rates: &Rates, name: &NamespaceName) -> bool {
-        let may_forward = |gateway: &WithDiagnostics<Gateway>| match gateway.status {
-            GatewayStatus::Silent => gateway.namespaces.is_empty() || gateway.namespaces.contains_key(name),
-            // A rate takes two reports.
-            GatewayStatus::Reporting => gateway.namespaces.get(name).is_some_and(|it| it.requests() > 0),
-            GatewayStatus::Unable => false,
-        };
-        !rates.contains_key(name) && self.gateways.iter().any(may_forward)
+        traffic::is_unmeasured(&self.gateways, rates, name)
+            || (self.called_directly.contains(name) && is_idle(rates, name))
     }
+
+    /// Returns the namespaces that gateways serve, but have no requests for.
+    pub fn idle_namespaces(&self) -> Vec<NamespaceName> {
+        let served: BTreeSet<_> =
+            self.gateways.iter().flat_map(|gateway| gateway.namespaces.keys()).collect();
+        let has_none = |name: &&NamespaceName| self.rates.as_ref().is_none_or(|rates| is_idle(rates, name));
+        served.into_iter().filter(has_none).cloned().collect()
+    }
+}
+
+fn is_idle(rates: &Rates, name: &NamespaceName) -> bool {
+    rates.get(name).into_iter().flat_map(BTreeMap::values).all(|rate| rate.per_second == 0.0)
 }
 
 fn sum<'a>(rates: impl Iterator<Item = &'a VersionRate>) -> VersionRate {
@@ -404,7 +413,7 @@ fn sum<'a>(rates: impl Iterator<Item = &'a VersionRate>) -> VersionRate {
 /// Returns the service `web`, without nodes.
 #[cfg(test)]
 pub(crate) fn example_service(rollout: Option<Rollout>) -> Service {
-    use kenger_types::NamespaceId;
+    use kenger_types::{NamespaceId, Revision};
 
     let mut namespace =
         Namespace::new(NamespaceId(1), "web".parse().unwrap(), Timestamp::from_unix_ms(0), Revision(1));
@@ -415,7 +424,7 @@ pub(crate) fn example_service(rollout: Option<Rollout>) -> Service {
         more_versions: 0,
         nodes: VersionNodes::default(),
         events: Vec::new(),
-        rollout_reason: None,
+        rollout_details: None,
         may_steer: true,
     }
 }
@@ -443,6 +452,7 @@ pub(crate) fn example_node(id: u64, version: &str) -> ListedNode {
 
 #[cfg(test)]
 mod tests {
+    use kenger_types::Revision;
     use kenger_types::gateway::NamespaceTraffic;
 
     use super::*;
@@ -516,8 +526,9 @@ mod tests {
             (GatewayStatus::Reporting, &[web, api]),
         ] {
             let rates: Rates = measured.iter().map(|name| ((*name).clone(), rate.clone())).collect();
-            figures.gateways =
-                Arc::new(vec![gateway("web", status), gateway("api", GatewayStatus::Reporting)]);
+            let mut reporting = gateway("api", GatewayStatus::Reporting);
+            reporting.inner.namespaces.insert(idle.clone(), NamespaceTraffic::default());
+            figures.gateways = Arc::new(vec![gateway("web", status), reporting]);
             figures.add_interval(Timestamp::from_unix_ms(0), Some(&rates), names.iter());
             figures.rates = Some(Arc::new(rates));
 

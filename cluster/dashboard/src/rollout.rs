@@ -1,16 +1,18 @@
 //! A rollout: its timeline, the verdict on the new version, and the stats behind it.
 
 use kenger_types::api::{RolloutDetails, RolloutNow};
-use kenger_types::rollout::{AUTO_ROLLOUT_AUTHOR, Evidence, Rollout, RolloutState, Tally};
-use kenger_types::traffic;
-use kenger_types::{NamespaceName, Timestamp};
+use kenger_types::rollout::{AUTO_ROLLOUT_AUTHOR, Rollout, RolloutState, Tally};
+use kenger_types::rollout_account::{RolloutAccount, StepStatus};
+use kenger_types::{NamespaceName, Share, Timestamp, traffic};
 use maud::{Markup, html};
 
-use crate::format::{UNKNOWN, ago, duration, failure_class, percent, version_text, with_code};
+use crate::format::{
+    UNKNOWN, ago, duration, failure_class, percent, version_text, with_code, without_direction_marks,
+};
 use crate::language::Language;
 use crate::link::{action_link, namespace_link};
 use crate::list::{self, Column, Listing};
-use crate::model::{Figures, List, ListedRollout, RolloutEvent, Service, Versions, Viewer};
+use crate::model::{Figures, List, ListedRollout, Service, Versions, Viewer};
 use crate::search::{Search, Searchable};
 
 /// An ended rollout is shown for this time.
@@ -19,43 +21,6 @@ const SHOWN_MS: u64 = 3_600_000;
 /// Returns true if the overview shows this rollout: it is active, or has just ended.
 pub fn is_current(rollout: &Rollout, now: Timestamp) -> bool {
     rollout.state.is_active() || now.unix_ms().saturating_sub(rollout.changed_at.unix_ms()) < SHOWN_MS
-}
-
-/// Describes the state in a few words.
-pub(crate) fn summary(language: Language, rollout: &Rollout) -> String {
-    let Rollout { state, step, steps, share, from, to, .. } = rollout;
-    let (from, to, count) = (version_text(from.as_str()), version_text(to.as_str()), steps.count());
-    match state {
-        RolloutState::Waiting => {
-            say!(language, "waiting for {to} to be ready for step 1", "等待 {to} 就绪后进入第 1 阶段")
-        }
-        RolloutState::Running => {
-            say!(
-                language,
-                "step {step} of {count}, {to} has {share}",
-                "第 {step}/{count} 阶段，{to} 占 {share}"
-            )
-        }
-        RolloutState::Blocked if *step == 0 => {
-            language.of("blocked before the first step", "在第一阶段开始前受阻").to_owned()
-        }
-        RolloutState::Paused if *step == 0 => {
-            language.of("paused before the first step", "在第一阶段开始前暂停").to_owned()
-        }
-        RolloutState::Blocked => {
-            say!(
-                language,
-                "blocked in step {step}, {to} has {share}",
-                "在第 {step} 阶段受阻，{to} 占 {share}"
-            )
-        }
-        RolloutState::Paused => {
-            say!(language, "paused in step {step}, {to} has {share}", "在第 {step} 阶段暂停，{to} 占 {share}")
-        }
-        RolloutState::Done => say!(language, "done, {to} has replaced {from}", "完成，{to} 已替换 {from}"),
-        RolloutState::RolledBack => say!(language, "failed, rolled back to {from}", "失败，已回滚到 {from}"),
-        RolloutState::Aborted => say!(language, "aborted, back to {from}", "已中止，恢复到 {from}"),
-    }
 }
 
 pub(crate) fn state_text(language: Language, state: RolloutState) -> &'static str {
@@ -85,11 +50,7 @@ pub(crate) fn state_badge(language: Language, state: RolloutState) -> Markup {
 
 /// Shows the rollouts that are active or have just ended.
 pub(crate) fn current(viewer: &Viewer, figures: &Figures, services: &[Service]) -> Markup {
-    html! { @for service in services {
-        @if let Some(rollout) = service.namespace.rollout.as_ref().filter(|it| is_current(it, viewer.now)) {
-            (panel(viewer, figures, service, rollout))
-        }
-    } }
+    html! { @for service in services { @if let Some(panel) = panel(viewer, figures, service) { (panel) } } }
 }
 
 /// Lists the rollouts that the registry remembers.
@@ -108,7 +69,7 @@ pub(crate) fn table(viewer: &Viewer, rollouts: &List<ListedRollout>) -> Markup {
         Column::new(language.of("Namespace", "命名空间")),
         Column::new(language.of("Versions", "版本")),
         Column::new(language.of("State", "状态")),
-        Column::new(language.of("Reason", "原因")).class("minor"),
+        Column::new(language.of("Reason", "原因")),
         Column::new(language.of("Started", "开始时间")),
     ];
     listing.render(columns, |listed| row(viewer, listed))
@@ -124,10 +85,10 @@ impl Searchable for ListedRollout {
 
 fn row(viewer: &Viewer, ListedRollout { ns, rollout, reason }: &ListedRollout) -> Markup {
     let language = viewer.language;
-    html! { tr {
+    html! { tr id=(format!("listed-{}-{ns}", rollout.id)) {
         td.name { (namespace_link(ns)) } td.name { (versions_text(rollout)) }
         td { (state_badge(language, rollout.state)) }
-        td.minor.name { @if let Some(reason) = reason { (with_code(&language.reason(reason))) } }
+        td.name { @if let Some(reason) = reason { (with_code(&language.reason(reason))) } }
         td { (ago(viewer, rollout.started_at)) " " small.minor { (author(language, rollout)) } }
     } }
 }
@@ -143,39 +104,42 @@ fn versions_text(rollout: &Rollout) -> String {
     format!("{} → {}", version_text(rollout.from.as_str()), version_text(rollout.to.as_str()))
 }
 
-fn panel(viewer: &Viewer, figures: &Figures, service: &Service, rollout: &Rollout) -> Markup {
+/// Returns `None` unless the service has a current rollout.
+fn panel(viewer: &Viewer, figures: &Figures, service: &Service) -> Option<Markup> {
     let language = viewer.language;
     let name = service.name();
+    let rollout = service.namespace.rollout.as_deref()?;
+    let rollout_details = service.rollout_details.as_ref()?;
+    let account = service.account()?;
     let now = figures.rollouts.get(name).filter(|now| rollout.state.is_active() && now.step == rollout.step);
-    let evidence = now.map_or(&rollout.evidence, |now| &now.evidence);
+    let summary = without_direction_marks(&language.reason(&account.summary));
     let by = author(language, rollout);
-    let events: Vec<_> = service.events.iter().filter(|event| event.rollout == rollout.id).collect();
 
-    html! {
+    Some(html! {
         article.rollout.(state_class(rollout.state)) id=(format!("rollout-{}", service.namespace.id)) {
             div.heading {
-                h2 { (namespace_link(name)) " " (versions_text(rollout)) " " em { (summary(language, rollout)) } }
-                @if viewer.may_edit && service.may_steer && rollout.state.is_active() { p.actions {
-                    (actions(language, name, rollout, now.is_some_and(|now| !now.extension.changed_paths.is_empty())))
-                } }
+                h2 { (namespace_link(name)) " " (versions_text(rollout)) " " em { (summary) } }
+                @if viewer.may_edit && service.may_steer && rollout.state.is_active() {
+                    p.actions { (actions(language, name, rollout, account)) }
+                }
             }
-            @if let Some(reason) = &service.rollout_reason { p.reason { (with_code(&language.reason(reason))) } }
+            @if let Some(reason) = rollout_details.reason(rollout) { p.reason { (with_code(&language.reason(&reason))) } }
             div.columns {
                 div {
-                    (timeline(language, rollout, &events))
+                    (timeline(language, rollout, account))
                     @if let Some(now) = now.filter(|now| now.step > 0 && rollout.state == RolloutState::Running) {
                         p.quiet { (progress(language, rollout, now)) }
                     }
                 }
                 div {
-                    (figures_table(language, service, figures, rollout, evidence))
+                    (figures_table(language, service, figures, rollout, account))
                     p.quiet { (figures_caption(language, now.is_some())) }
                     @if let Some(calls) = now.map(|now| now.direct_calls).filter(|calls| *calls > 0) {
                         p.quiet { (say!(language, "Direct callers reported {calls} of them.", "其中 {calls} 次由直连调用方上报。")) }
                     }
                 }
             }
-            @if let Some(now) = now { (details(language, &rollout.reason, &now.extension)) }
+            @if rollout.state.is_active() { (details(language, rollout, rollout_details, account)) }
             p.quiet {
                 (say!(language, "Started by {by} ", "由 {by} 发起，")) (ago(viewer, rollout.started_at))
                 @if !rollout.state.is_active() { (language.of(", ended ", "，结束于 ")) (ago(viewer, rollout.changed_at)) }
@@ -185,7 +149,7 @@ fn panel(viewer: &Viewer, figures: &Figures, service: &Service, rollout: &Rollou
                 }
             }
         }
-    }
+    })
 }
 
 /// Explains when the next step can begin.
@@ -210,45 +174,54 @@ fn progress(language: Language, rollout: &Rollout, now: &RolloutNow) -> String {
     say!(language, "{seconds} in this step (at least {planned}).", "本阶段已 {seconds}（至少 {planned}）。")
 }
 
-fn actions(language: Language, name: &NamespaceName, rollout: &Rollout, has_changed_paths: bool) -> Markup {
+fn actions(language: Language, name: &NamespaceName, rollout: &Rollout, account: &RolloutAccount) -> Markup {
     let id = rollout.id.to_string();
     let step = rollout.step.to_string();
-    let link = |text, action| action_link(text, action, name, &[("rollout", &id), ("step", &step)]);
+    let link = |text: &str, action, ns| action_link(text, action, ns, &[("rollout", &id)]);
+    let link_in_step = |text, action| action_link(text, action, name, &[("rollout", &id), ("step", &step)]);
     let promotion = match rollout.is_last_step() {
         true => language.of("Complete", "完成发布"),
         false => language.of("Next step", "进入下一阶段"),
     };
 
     html! {
-        @if has_changed_paths { (link(language.of("Accept changes", "接受变化"), "accept")) }
-        @if rollout.state == RolloutState::Paused {
-            (link(language.of("Resume", "继续"), "resume"))
-        } @else {
-            (link(language.of("Pause", "暂停"), "pause"))
+        @for ns in account.paths_to_accept.keys() {
+            @if rollout.with.is_empty() {
+                (link(language.of("Accept changes", "接受变化"), "accept", ns))
+            } @else {
+                (link(&say!(language, "Accept changes of {ns}", "接受 {ns} 的变化"), "accept", ns))
+            }
         }
-        @if rollout.step > 0 { (link(promotion, "promote")) }
-        (link(language.of("Abort", "中止"), "abort"))
+        @if rollout.state == RolloutState::Paused {
+            (link_in_step(language.of("Resume", "继续"), "resume"))
+        } @else {
+            (link(language.of("Pause", "暂停"), "pause", name))
+        }
+        @if rollout.step > 0 { (link_in_step(promotion, "promote")) }
+        (link(language.of("Abort", "中止"), "abort", name))
     }
 }
 
 /// Shows each step with its outcome and its duration.
-fn timeline(language: Language, rollout: &Rollout, events: &[&RolloutEvent]) -> Markup {
-    let start = |step: u8| events.iter().find(|event| event.step == step).map(|event| event.at);
-    let took = |step: u8| {
-        let next = events.iter().find(|event| event.step > step || !event.state.is_active())?;
-        Some(duration(language, next.at.unix_ms().saturating_sub(start(step)?.unix_ms()) / 1_000))
+fn timeline(language: Language, rollout: &Rollout, account: &RolloutAccount) -> Markup {
+    let status_text = |status| match status {
+        StepStatus::Passed => language.of("passed", "通过"),
+        StepStatus::Promoted => language.of("promoted", "手动推进"),
+        StepStatus::Skipped => language.of("skipped", "已跳过"),
+        StepStatus::Blocked => state_text(language, RolloutState::Blocked),
+        StepStatus::Current | StepStatus::Stopped => state_text(language, rollout.state),
+        StepStatus::Pending => "",
+        _ => language.of("ended", "已结束"),
     };
 
     html! {
         ol.timeline aria-label=(language.of("Steps", "阶段")) {
-            @for (step, share) in (1..).zip(rollout.steps.iter()) {
-                @let is_passed = step < rollout.step || rollout.state == RolloutState::Done;
-                @let is_current = step == rollout.step && !is_passed;
-                li.passed[is_passed].current[is_current] aria-current=[is_current.then_some("step")] {
-                    b { (share.to_string()) }
-                    @if is_passed { span { (language.of("passed", "通过")) } }
-                    @if is_current { span { (state_text(language, rollout.state)) } }
-                    @if let Some(took) = took(step) { small { (took) } }
+            @for (number, step) in (1..).zip(&account.steps) {
+                @let is_current = number == rollout.step && rollout.state.is_active();
+                li.(step.status) aria-current=[is_current.then_some("step")] {
+                    b { (step.share.to_string()) }
+                    span { (status_text(step.status)) }
+                    @if let Some(seconds) = step.seconds { small { (duration(language, seconds)) } }
                 }
             }
         }
@@ -260,10 +233,10 @@ fn figures_table(
     service: &Service,
     figures: &Figures,
     rollout: &Rollout,
-    evidence: &Evidence,
+    account: &RolloutAccount,
 ) -> Markup {
     let versions = Versions::of(service, figures);
-    let Rollout { from, to, share, .. } = rollout;
+    let RolloutAccount { share, evidence, .. } = account;
     let columns = [
         Column::new(language.of("Version", "版本")),
         Column::new(language.of("Requests", "请求数")).class("n"),
@@ -271,24 +244,24 @@ fn figures_table(
         Column::new("4xx").class("n"),
     ];
 
-    let rows = [(from, share.rest(), evidence.stable), (to, *share, evidence.canary)].map(
-        |(version, share, tally)| {
-            let Tally { requests, failed, refused } = tally;
-            let failed = traffic::percent(failed, requests);
-            html! { tr {
-                td {
-                    i.(versions.color(version.as_str())) {} (version_text(version.as_str()))
-                    // After the end, weights and later splits decide.
-                    @if rollout.state.is_active() { " " small { (say!(language, "has {share}", "占 {share}")) } }
-                }
-                td.n { (requests) }
-                @if requests == 0 { td.n { (UNKNOWN) } td.n { (UNKNOWN) } } @else {
-                    td.n.(failure_class(failed)) { (percent(failed)) }
-                    td.n { (percent(traffic::percent(refused, requests))) }
-                }
-            } }
-        },
-    );
+    let rows = [
+        (&rollout.from, share.map(Share::rest), evidence.map(|it| it.stable)),
+        (&rollout.to, *share, evidence.map(|it| it.canary)),
+    ];
+    let rows = rows.map(|(version, share, tally)| {
+        html! { tr {
+            td {
+                i.(versions.color(version.as_str())) {} (version_text(version.as_str()))
+                @if let Some(share) = share { " " small { (say!(language, "has {share}", "占 {share}")) } }
+            }
+            td.n { @if let Some(tally) = tally { (tally.requests) } @else { (UNKNOWN) } }
+            @if let Some(Tally { requests, failed, refused }) = tally.filter(|tally| tally.requests > 0) {
+                @let failed = traffic::percent(failed, requests);
+                td.n.(failure_class(failed)) { (percent(failed)) }
+                td.n { (percent(traffic::percent(refused, requests))) }
+            } @else { td.n { (UNKNOWN) } td.n { (UNKNOWN) } }
+        } }
+    });
     list::table(columns, rows.into_iter())
 }
 
@@ -306,14 +279,19 @@ fn figures_caption(language: Language, is_current: bool) -> String {
 }
 
 /// Shows the verdict and the options. The verdict quotes paths from clients, so it must stay text.
-fn details(language: Language, reason: &str, details: &RolloutDetails) -> Markup {
+fn details(
+    language: Language,
+    rollout: &Rollout,
+    details: &RolloutDetails,
+    account: &RolloutAccount,
+) -> Markup {
     let flags = details.options.quoted_flags();
     html! {
-        @if let Some(verdict) = details.verdict_reason().filter(|verdict| !reason.contains(verdict.text())) {
+        @if let Some(verdict) = details.verdict_reason().filter(|verdict| !rollout.reason.contains(verdict.text())) {
             p.verdict { b { (language.of("Verdict: ", "结论：")) } (with_code(&language.reason(&verdict))) }
         }
-        @if !details.changed_paths.is_empty() {
-            p { (language.of("Changed paths: ", "有变化的路径：")) code { (details.changed_paths.join(", ")) } }
+        @for (ns, paths) in &account.paths_to_accept {
+            p { (say!(language, "Changed paths of {ns}: ", "{ns} 有变化的路径：")) code { (paths.join(", ")) } }
         }
         @if !flags.is_empty() { p.quiet { (language.of("Options: ", "选项：")) code { (flags) } } }
     }
@@ -322,18 +300,33 @@ fn details(language: Language, reason: &str, details: &RolloutDetails) -> Markup
 #[cfg(test)]
 mod tests {
     use kenger_types::Extended;
+    use kenger_types::rollout::Evidence;
+    use kenger_types::rollout_account::ServiceState;
     use kenger_types::rollout_options::RolloutOptions;
 
     use super::*;
     use crate::model::{example_rollout, example_service};
 
+    fn service(state: RolloutState, mut details: RolloutDetails) -> Service {
+        let rollout = example_rollout(state);
+        let service = example_service(Some(rollout.clone()));
+        let own =
+            ServiceState { ns: service.name(), rollout: &rollout, details: &details, now: None, nodes: None };
+        details.account = Some(RolloutAccount::new(&own, &[own], &[]));
+        Service { rollout_details: Some(details), ..service }
+    }
+
+    fn render(language: Language, state: RolloutState, details: RolloutDetails) -> String {
+        let viewer = Viewer { may_edit: true, ..Viewer::reader(language) };
+        panel(&viewer, &Figures::default(), &service(state, details)).unwrap().0
+    }
+
     #[test]
     fn changed_paths_can_be_accepted_and_stay_text() {
-        let viewer = Viewer { may_edit: true, ..Viewer::reader(Language::English) };
-        let rollout = example_rollout(RolloutState::Blocked);
-        let service = example_service(Some(rollout.clone()));
-        let mut figures = Figures::default();
-        assert!(!panel(&viewer, &figures, &service, &rollout).0.contains("do=accept"));
+        assert!(
+            !render(Language::English, RolloutState::Blocked, RolloutDetails::default())
+                .contains("do=accept")
+        );
 
         let inner = RolloutNow {
             step: 0,
@@ -345,8 +338,11 @@ mod tests {
         };
         let mut extension = RolloutDetails::default();
         extension.changed_paths = vec!["GET /<old>".to_owned()];
+        let viewer = Viewer { may_edit: true, ..Viewer::reader(Language::English) };
+        let service = service(RolloutState::Blocked, extension.clone());
+        let mut figures = Figures::default();
         figures.rollouts.insert(service.name().clone(), Extended { inner, extension });
-        let html = panel(&viewer, &figures, &service, &rollout).0;
+        let html = panel(&viewer, &figures, &service).unwrap().0;
         assert!(html.contains("do=accept") && html.contains("GET /&lt;old&gt;"), "{html}");
         assert!(html.contains("Direct callers reported 7 of them."), "{html}");
 
@@ -362,21 +358,17 @@ mod tests {
         for state in
             [RolloutState::Running, RolloutState::RolledBack, RolloutState::Aborted, RolloutState::Done]
         {
-            let rollout = example_rollout(state);
-            let service = example_service(Some(rollout.clone()));
-            let html =
-                figures_table(Language::English, &service, &Figures::default(), &rollout, &rollout.evidence)
-                    .0;
-            assert_eq!(html.contains(&rollout.share.rest().to_string()), state.is_active(), "{html}");
+            let html = render(Language::English, state, RolloutDetails::default());
+            assert_eq!(html.contains("has 100%"), state.is_active(), "{html}");
         }
     }
 
     #[test]
     fn a_path_in_the_verdict_stays_text() {
         let verdict = "GET /<script>: 12 of 12 returned 500".to_owned();
-        let shown =
-            details(Language::English, "", &RolloutDetails::new(RolloutOptions::default(), Some(verdict)));
-        assert!(shown.into_string().contains("GET /&lt;script&gt;: 12 of 12 returned 500"));
+        let details = RolloutDetails::new(RolloutOptions::default(), Some(verdict));
+        let html = render(Language::English, RolloutState::Running, details);
+        assert!(html.contains("GET /&lt;script&gt;: 12 of 12 returned 500"), "{html}");
     }
 
     #[test]
@@ -386,19 +378,8 @@ mod tests {
         new.set_verdict(kenger_types::reason::no_node_online("a; b"));
 
         for (verdict, expected) in [(old, "v2 没有在线节点"), (new, "a; b 没有在线节点")] {
-            let shown = details(Language::Chinese, "", &verdict).into_string();
-            assert!(shown.contains(expected), "{shown}");
-        }
-    }
-
-    #[test]
-    fn the_summary_has_no_step_0() {
-        for (state, word) in [(RolloutState::Blocked, "blocked"), (RolloutState::Paused, "paused")] {
-            let mut rollout = example_rollout(state);
-            assert_eq!(summary(Language::English, &rollout), format!("{word} before the first step"));
-
-            rollout.step = 1;
-            assert!(summary(Language::English, &rollout).starts_with(&format!("{word} in step 1")));
+            let html = render(Language::Chinese, RolloutState::Waiting, verdict);
+            assert!(html.contains(expected), "{html}");
         }
     }
 }

@@ -25,7 +25,7 @@ pub(crate) fn of_service(
 ) -> Markup {
     let past: Vec<_> = figures.history.of(service.name()).collect();
     let Some(frame) = frame(language, figures, Some(service.name()), std::slice::from_ref(service)) else {
-        return empty(language);
+        return empty(language, figures.total(service.name()).is_some());
     };
 
     let series = |value: fn(&Point) -> Option<f32>| {
@@ -65,7 +65,7 @@ pub(crate) fn of_service(
 /// Draws the successful and the failed requests of all namespaces, with the rollouts of `flagged`.
 pub(crate) fn of_all(language: Language, figures: &Figures, flagged: &[Service]) -> Markup {
     let Some(frame) = frame(language, figures, None, flagged) else {
-        return empty(language);
+        return empty(language, figures.total_of_all().is_some());
     };
 
     let mut succeeded = vec![0.0; frame.intervals.len()];
@@ -112,13 +112,20 @@ fn panel(frame: &Frame, graphs: &[Graph]) -> Markup {
     }
 }
 
-fn empty(language: Language) -> Markup {
+fn empty(language: Language, is_measured: bool) -> Markup {
     html! {
         h2 { (language.of("Recent traffic", "近期流量")) }
-        p.empty { (language.of(
-            "No requests yet. The graphs begin about 20 seconds after the first one.",
-            "还没有请求。第一个请求之后约 20 秒开始绘图。"
-        )) }
+        @if is_measured {
+            p.empty { (language.of(
+                "No requests through a gateway yet. The graphs begin about 20 seconds after the first one.",
+                "还没有经过网关的请求。第一个请求之后约 20 秒开始绘图。"
+            )) }
+        } @else {
+            p.empty { (language.of(
+                "The traffic is unknown. Only requests through a reporting gateway are measured.",
+                "流量未知。只有经过正常上报的网关的请求才会被统计。"
+            )) }
+        }
     }
 }
 

@@ -182,7 +182,7 @@ mod tests {
             more_versions: 0,
             nodes,
             events: Vec::new(),
-            rollout_reason: None,
+            rollout_details: None,
             may_steer: false,
         }
     }

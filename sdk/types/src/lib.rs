@@ -55,6 +55,7 @@ pub mod problem;
 pub mod reason;
 pub mod resource;
 pub mod rollout;
+pub mod rollout_account;
 pub mod rollout_options;
 pub mod rollout_plan;
 pub mod route;

@@ -60,6 +60,24 @@ pub fn percent(count: u64, of: u64) -> f64 {
 /// The rates of all versions, by namespace. Nodes without a version have the empty one.
 pub type Rates = BTreeMap<NamespaceName, BTreeMap<String, VersionRate>>;
 
+/// Returns whether the requests of a namespace are unknown, which is not the same as none.
+pub fn is_unmeasured(gateways: &[WithDiagnostics<Gateway>], rates: &Rates, ns: &NamespaceName) -> bool {
+    let requests = |gateway: &WithDiagnostics<Gateway>| {
+        gateway
+            .namespaces
+            .get(ns)
+            .filter(|_| gateway.status == GatewayStatus::Reporting)
+            .map(NamespaceTraffic::requests)
+    };
+    let may_forward = |gateway: &WithDiagnostics<Gateway>| match gateway.status {
+        GatewayStatus::Silent => gateway.namespaces.is_empty() || gateway.namespaces.contains_key(ns),
+        // A rate takes two reports.
+        _ => requests(gateway).is_some_and(|requests| requests > 0),
+    };
+    let is_served = || gateways.iter().any(|gateway| requests(gateway).is_some());
+    !rates.contains_key(ns) && (!is_served() || gateways.iter().any(may_forward))
+}
+
 /// The last report of each gateway, which the next one is compared with.
 #[derive(Debug, Clone, Default)]
 pub struct LastReports(BTreeMap<GatewayName, Report>);

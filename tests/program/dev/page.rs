@@ -88,8 +88,8 @@ async fn each_action_of_the_page_does_what_it_says() {
     browser.until("#rollouts", "step 1 of").await;
     browser.until("#rollouts .verdict", "v2").await;
     for (link, button, state) in [
-        ("Pause", "Pause the rollout", "paused in step 1"),
-        ("Resume", "Resume the rollout", "step 1 of"),
+        ("Pause", "Pause the rollout", "paused, step 1 of"),
+        ("Resume", "Resume the rollout", "running, step 1 of"),
         ("Next step", "Begin the next step", "step 2 of"),
         ("Abort", "Abort the rollout", "aborted, back to v1"),
     ] {
@@ -124,7 +124,7 @@ async fn the_page_shows_why_a_release_fails_and_survives_the_loss_of_its_member(
     browser.until("#rollouts", "waiting for v3 to be ready").await;
     browser.value("window.isSamePage = true").await;
     let service = FailingService::start(&system);
-    browser.until("#rollouts", "failed, rolled back to v1").await;
+    browser.until("#rollouts", "rolled back to v1").await;
     browser.until("#rollouts", "returned 500").await;
     browser.until("#rollouts .timeline .current", "50%\nrolled back").await;
     assert_eq!(browser.errors().await, [""; 0], "nothing violates the policy of the page");

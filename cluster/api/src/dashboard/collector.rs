@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
-use kenger_cluster::{FeedEnd, FeedEvent, FeedFilter, FeedItem, Subscription, certificates};
+use kenger_cluster::{Callers, FeedEnd, FeedEvent, FeedFilter, FeedItem, Subscription, certificates};
 use kenger_page::{Figures, INTERVAL_SECONDS, NodeReports, PastChange};
 use kenger_types::Timestamp;
 use kenger_types::gateway::{Gateway, GatewayStatus, WithDiagnostics};
@@ -122,8 +122,12 @@ impl Collector {
         };
         let is_releasing = member.state().namespaces().any(|namespace| namespace.active_rollout().is_some());
         let rollouts = OptionFuture::from(is_releasing.then(|| timeout(ANSWER_MAX, member.rollouts())));
-        let (cluster, reports, gateways, rollouts) =
-            tokio::join!(cluster, reports, timeout(ANSWER_MAX, gateways), rollouts);
+        let idle = if has_viewers { self.figures.idle_namespaces() } else { Vec::new() };
+        let callers = OptionFuture::from((!idle.is_empty()).then(|| member.callers(&idle)));
+        let (cluster, reports, gateways, rollouts, callers) =
+            tokio::join!(cluster, reports, timeout(ANSWER_MAX, gateways), rollouts, callers);
+        let called = idle.iter().zip(callers.unwrap_or_default()).filter(|(_, it)| *it != Callers::default());
+        self.figures.called_directly = Arc::new(called.map(|(name, _)| name.clone()).collect());
         self.figures.cluster = cluster.as_ref().map(|diagnosis| Arc::new(diagnosis.status.clone()));
         if let Some(Ok(Ok(rollouts))) = rollouts {
             self.figures.rollouts = rollouts;

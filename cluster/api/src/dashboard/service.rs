@@ -11,6 +11,7 @@ use kenger_types::{NamespaceName, NodeStatus, Timestamp};
 
 use crate::access::Caller;
 use crate::error::HttpError;
+use crate::operations::rollout::Accounts;
 use crate::problems::lost_nodes;
 
 /// Versions of a namespace, those with the most nodes.
@@ -54,7 +55,9 @@ impl<'a> Services<'a> {
         Service {
             namespace: record.view(),
             may_steer: released_with.chain([&record.name]).all(|name| self.caller.may_write(name)),
-            rollout_reason: record.rollouts.last().and_then(|rollout| record.rollout_reason(rollout)),
+            rollout_details: is_flagged(record, self.now).then(|| {
+                Accounts::new(self.state, self.caller, &self.figures.rollouts, &[record]).details(record)
+            }),
             versions: versions.collect(),
             more_versions,
             nodes: self.counts(record),
@@ -66,15 +69,11 @@ impl<'a> Services<'a> {
     pub(super) fn with_events(self, record: &NamespaceRecord) -> Service {
         let Some(oldest) = record.rollouts.first() else { return self.service(record) };
         let event = |entry: &AuditRecord, delta: &Delta| match &delta.after {
-            Some(Value::Rollout { id, to, state, step, share, .. })
-                if delta.target.ns_id == Some(record.id) =>
-            {
+            Some(Value::Rollout { to, state, share, .. }) if delta.target.ns_id == Some(record.id) => {
                 Some(RolloutEvent {
                     at: Timestamp::from_unix_ms(entry.at_ms),
-                    rollout: *id,
                     to: to.clone(),
                     state: *state,
-                    step: *step,
                     share: *share,
                 })
             }

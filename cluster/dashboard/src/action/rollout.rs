@@ -19,27 +19,19 @@ impl Scope<'_> {
         let language = self.language;
         let ns = self.ns();
         let rollout = self.active_rollout()?;
-        let Rollout { to, share, with, .. } = rollout;
+        let Rollout { to, with, .. } = rollout;
         let new = to.label();
 
         let (path, title, effect) = match name {
             "pause" => (
                 path::ROLLOUT_PAUSE,
                 language.of("Pause the rollout", "暂停发布"),
-                say!(
-                    language,
-                    "{new} keeps {share} of the requests to {ns}. If it fails, it is still rolled back.",
-                    "{new} 在 {ns} 的流量比例保持在 {share}；如果出错，仍会自动回滚。"
-                ),
+                self.pause_effect(rollout),
             ),
             "resume" => (
                 path::ROLLOUT_RESUME,
                 language.of("Resume the rollout", "继续发布"),
-                say!(
-                    language,
-                    "{new} gets more requests again, step by step.",
-                    "{new} 的流量比例继续逐步提高。"
-                ),
+                self.resume_effect(rollout),
             ),
             "promote" => {
                 let (title, effect) = self.promotion(rollout);
@@ -53,6 +45,7 @@ impl Scope<'_> {
             _ => return None,
         };
         let mut effects = vec![effect];
+        effects.extend(self.block_effects(name, rollout));
         if !with.is_empty() {
             let others = join(language, with.iter().map(NamespaceName::as_str));
             effects.push(say!(
@@ -75,6 +68,79 @@ impl Scope<'_> {
         Some(pin_rollout(dialog, rollout))
     }
 
+    fn has_planned_share(&self, rollout: &Rollout) -> bool {
+        self.service.account().is_some_and(|account| account.share == Some(rollout.share))
+    }
+
+    fn pause_effect(&self, rollout: &Rollout) -> String {
+        let ns = self.ns();
+        let new = rollout.to.label();
+        let share = rollout.share;
+        match self.has_planned_share(rollout) {
+            true => say!(
+                self.language,
+                "{new} keeps {share} of the requests to {ns}. If it fails, it is still rolled back.",
+                "{new} 在 {ns} 的流量比例保持在 {share}；如果出错，仍会自动回滚。"
+            ),
+            false => say!(
+                self.language,
+                "No further step begins. If {new} fails, it is still rolled back.",
+                "不再进入下一阶段；如果 {new} 出错，仍会自动回滚。"
+            ),
+        }
+    }
+
+    fn resume_effect(&self, rollout: &Rollout) -> String {
+        match rollout.settings.manual {
+            true => say!(
+                self.language,
+                "The pause ends. You still end each step.",
+                "暂停结束，各阶段仍由你推进。"
+            ),
+            false => say!(
+                self.language,
+                "The pause ends. The rollout advances whenever a step passes.",
+                "暂停结束，每通过一个阶段就自动推进。"
+            ),
+        }
+    }
+
+    /// Says what an action does not change about a rollout that cannot advance.
+    fn block_effects(&self, action: &str, rollout: &Rollout) -> Vec<String> {
+        let language = self.language;
+        let step = rollout.step;
+        let is_promotion = action == "promote";
+        let changed = self.service.account().into_iter().flat_map(|account| account.paths_to_accept.keys());
+        let changed = join(language, changed.map(NamespaceName::as_str));
+
+        let mut effects = Vec::new();
+        if is_promotion && rollout.state == RolloutState::Blocked {
+            effects.push(say!(
+                language,
+                "Step {step} is blocked, and ends without having passed.",
+                "第 {step} 阶段受阻，将在未通过的情况下结束。"
+            ));
+        }
+        if changed.is_empty() {
+            return effects;
+        }
+
+        if is_promotion && rollout.is_last_step() {
+            effects.push(say!(
+                language,
+                "All visitors get the changed paths of {changed}, although nobody has accepted them.",
+                "{changed} 有变化的路径尚未被接受，但所有访客都会访问到它们。"
+            ));
+        } else if is_promotion || action == "resume" {
+            effects.push(say!(
+                language,
+                "This does not accept the changed paths of {changed}. While they block the rollout, visitors return to the old version.",
+                "此操作不会接受 {changed} 有变化的路径。它们阻塞发布期间，访客会回到旧版本。"
+            ));
+        }
+        effects
+    }
+
     /// Returns the title and the effect of a promotion.
     fn promotion(&self, rollout: &Rollout) -> (&'static str, String) {
         let language = self.language;
@@ -83,6 +149,11 @@ impl Scope<'_> {
         let [old, new] = [from.label(), to.label()];
 
         let effect = match steps.share(step + 1) {
+            Some(next) if !self.has_planned_share(rollout) => say!(
+                language,
+                "The planned share of {new} becomes {next}. Like the current one, it may not take effect.",
+                "{new} 的计划流量比例变为 {next}，但和当前的比例一样，可能不会生效。"
+            ),
             Some(Share::ALL) => say!(
                 language,
                 "{new} immediately gets nearly all requests to {ns}. {old} keeps a few, to compare with.",
@@ -139,10 +210,21 @@ impl Scope<'_> {
 
         let mut body = RolloutAccept::new(self.ns().clone(), paths.clone());
         body.rollout = Some(rollout.id);
-        let effect = |name| say!(language, "{name} no longer holds the rollout.", "{name} 不再阻塞发布。");
+        let ns = self.ns();
+        let effect = |name| {
+            say!(language, "{name} of {ns} no longer blocks the rollout.", "{ns} 的 {name} 不再阻塞发布。")
+        };
+        let changed = self.service.account().into_iter().flat_map(|account| account.paths_to_accept.keys());
+        let others = changed.filter(|other| *other != ns).map(|other| {
+            say!(
+                language,
+                "The changed paths of {other} still block it.",
+                "{other} 有变化的路径仍会阻塞发布。"
+            )
+        });
         let command = [&words(["rollout", "accept", self.ns().as_str()]), &paths[..]].concat();
         let plan = Plan {
-            effects: paths.iter().map(effect).collect(),
+            effects: paths.iter().map(effect).chain(others).collect(),
             ..Plan::new(path::ROLLOUT_ACCEPT, &body, command)
         };
 

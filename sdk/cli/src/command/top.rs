@@ -6,7 +6,7 @@ use kenger_sdk::Client;
 use kenger_types::NamespaceName;
 use kenger_types::gateway::GatewayStatus;
 use kenger_types::name::version_label;
-use kenger_types::traffic::{LastReports, VersionRate};
+use kenger_types::traffic::{LastReports, VersionRate, is_unmeasured};
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -30,10 +30,12 @@ pub(super) async fn run(client: &Client, args: TopArgs, output: Output) -> Resul
         ticks.tick().await;
         let gateways = client.refreshed_gateways().await?;
         let rates = last.update(&gateways, started.elapsed());
+        let unknown: Vec<_> = namespaces.iter().filter(|ns| is_unmeasured(&gateways, &rates, ns)).collect();
         let shown = rates.into_iter().filter(|(ns, _)| namespaces.is_empty() || namespaces.contains(ns));
         let shown: Vec<_> = shown.flat_map(|(ns, versions)| rows(ns, versions)).collect();
         let reporting = gateways.iter().filter(|gateway| gateway.status == GatewayStatus::Reporting).count();
-        output.screen(&shown, || format!("{}from {}", text(&shown), count(reporting as u64, "gateway")))?;
+        let source = format!("from {}; direct calls are not measured", count(reporting as u64, "gateway"));
+        output.screen(&shown, || text(&shown, &unknown) + &source)?;
         remark_omissions(&gateways, output);
     }
     Ok(())
@@ -66,7 +68,8 @@ fn rows(ns: NamespaceName, versions: BTreeMap<String, VersionRate>) -> impl Iter
     })
 }
 
-fn text(versions: &[Row]) -> String {
+/// `unknown`: the requested namespaces whose traffic no gateway measures.
+fn text(versions: &[Row], unknown: &[&NamespaceName]) -> String {
     let titles = ["NAMESPACE", "VERSION", ">REQUESTS/S", ">SHARE", ">FAILED", ">REFUSED", ">P50", ">P99"];
     let mut table = Table::new(&titles);
     let mut totals = BTreeMap::<_, f64>::new();
@@ -79,16 +82,22 @@ fn text(versions: &[Row]) -> String {
         let share =
             if all > 0.0 { format!("{:.1}%", row.requests_per_second * 100.0 / all) } else { String::new() };
         let ms = |time: Option<f64>| time.map_or_else(String::new, |ms| format!("{ms:.1}ms"));
+        let part = |percent: f64| {
+            if row.requests_per_second > 0.0 { format!("{percent:.2}%") } else { String::new() }
+        };
         table.row([
             row.ns.to_string(),
             version_label(&row.version).to_owned(),
             format!("{:.1}", row.requests_per_second),
             share,
-            format!("{:.2}%", row.failed_percent),
-            format!("{:.2}%", row.refused_percent),
+            part(row.failed_percent),
+            part(row.refused_percent),
             ms(row.p50_ms),
             ms(row.p99_ms),
         ]);
+    }
+    for ns in unknown {
+        table.row([ns.as_str(), "", "unknown", "", "", "", "", ""].map(str::to_owned));
     }
     table.render()
 }

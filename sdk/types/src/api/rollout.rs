@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::reason::{Reason, legacy};
 use crate::rollout::{Evidence, Rollout, RolloutState};
+use crate::rollout_account::RolloutAccount;
 use crate::rollout_options::RolloutOptions;
 use crate::{NamespaceName, Revision};
 
@@ -142,6 +143,9 @@ pub struct RolloutDetails {
     /// With the last rollout, an operator returns to an earlier version.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rollback: bool,
+    /// The state of the last rollout, as it is in effect. Only in `rollout/list`, since release 0.14.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub account: Option<RolloutAccount>,
 }
 
 impl RolloutDetails {

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use kenger_cluster::state::NamespaceRecord;
 use kenger_types::Extended;
-use kenger_types::api::{NamespaceRollouts, RolloutDetails, RolloutNow};
+use kenger_types::api::{NamespaceRollouts, RolloutDetails};
 use kenger_types::rollout::Rollout;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::Accounts;
 use crate::api::Api;
 use crate::operations::{At, Authorized, Consistency, Namespaces, Result, read, role};
 
@@ -28,49 +29,23 @@ pub(crate) async fn list(
     let filter = caller.filter(query.ns.map(Into::into))?;
     let stale = query.consistency.is_stale();
     let state = read(api, query.consistency).await?;
-    let shown: Vec<_> = filter
-        .namespaces_in(&state.value)
-        .filter(|namespace| !namespace.rollouts.is_empty())
-        .cloned()
-        .collect();
+    let namespaces = filter.namespaces_in(&state.value).map(|namespace| &**namespace);
+    let shown: Vec<_> = namespaces.filter(|namespace| !namespace.rollouts.is_empty()).collect();
     let is_active = shown.iter().any(|namespace| namespace.active_rollout().is_some());
 
     // Only the leader has stats.
-    let mut stats =
+    let stats =
         if is_active && !stale { api.member().rollouts().await.unwrap_or_default() } else { BTreeMap::new() };
-    let rollouts: Vec<_> =
-        shown.iter().map(|namespace| view(namespace, stats.remove(&namespace.name))).collect();
+    let accounts = Accounts::new(&state.value, caller, &stats, &shown);
+    let rollouts: Vec<_> = shown.iter().map(|namespace| view(&accounts, namespace)).collect();
     Ok(state.map(|_| rollouts))
 }
 
-fn view(
-    namespace: &NamespaceRecord,
-    now: Option<Extended<RolloutNow, RolloutDetails>>,
-) -> Extended<NamespaceRollouts, RolloutDetails> {
-    // The stats of a step come a second after it has begun.
-    let now = now.filter(|now| namespace.active_rollout().is_some_and(|rollout| rollout.step == now.step));
-    let verdict = match namespace.rollouts.last() {
-        Some(ended) if !ended.state.is_active() => namespace.rollout_reason(ended),
-        _ => now.as_ref().and_then(|now| now.extension.verdict_reason()),
-    };
-
-    let mut extension = RolloutDetails::new(namespace.rollout_options.clone(), None);
-    extension.rollback = namespace.rollout_is_rollback;
-    if let Some(verdict) = verdict {
-        extension.set_verdict(verdict);
-    }
-    let reasons = namespace.rollouts.iter().filter_map(|it| Some((it.id, namespace.rollout_reason(it)?)));
-    extension.coded_reasons = reasons.collect();
-    extension.seconds_left = now.as_ref().and_then(|now| now.extension.seconds_left);
-    extension.suggestion = now.as_ref().and_then(|now| now.extension.suggestion.clone());
-    let changed = now.iter().flat_map(|now| &now.extension.changed_paths);
-    extension.changed_paths =
-        changed.filter(|name| !extension.options.accepted.contains(*name)).cloned().collect();
-
+fn view(accounts: &Accounts<'_>, namespace: &NamespaceRecord) -> Extended<NamespaceRollouts, RolloutDetails> {
     let mut inner = NamespaceRollouts::new(
         namespace.name.clone(),
         namespace.rollouts.iter().rev().map(|rollout| Rollout::clone(rollout)).collect(),
     );
-    inner.now = now.map(|now| now.inner);
-    Extended { inner, extension }
+    inner.now = accounts.now(namespace).map(|now| now.inner.clone());
+    Extended { inner, extension: accounts.details(namespace) }
 }

@@ -5,6 +5,7 @@ use std::iter;
 use kenger_sdk::Client;
 use kenger_types::api::{NamespaceRollouts, RolloutDetails};
 use kenger_types::rollout::{Rollout, RolloutState};
+use kenger_types::rollout_account::{RolloutAccount, ServiceState, headline};
 use kenger_types::{Extended, NamespaceName};
 
 use crate::command::{consistency, find_namespace};
@@ -60,26 +61,48 @@ pub(super) async fn release(
     Ok(services)
 }
 
-/// Describes the state of a rollout in one line.
-pub(super) fn summary(rollout: &Rollout) -> String {
-    let Rollout { state, step, steps, share, from, to, reason, with, settings, .. } = rollout;
-    let because = if reason.is_empty() { String::new() } else { format!(": {}", plain_line(reason)) };
-    let (new, old) =
-        if with.is_empty() { (to.label(), from.label()) } else { ("each new version", "the old versions") };
-    match state {
-        RolloutState::Waiting => format!("waiting for {new} to be ready for step 1"),
-        RolloutState::Blocked | RolloutState::Paused if *step == 0 => {
-            format!("{state} before the first step{because}")
-        }
-        RolloutState::Done => format!("done, {new} has replaced {old}{because}"),
-        RolloutState::RolledBack => format!("rolled back to {old}{because}"),
-        RolloutState::Aborted => format!("aborted, back to {old}{because}"),
-        RolloutState::Running | RolloutState::Blocked | RolloutState::Paused => {
-            let is_manual = settings.manual && *state == RolloutState::Running;
-            let next = if is_manual { "; the next step begins with `rollout promote`" } else { "" };
-            format!("{state}, step {step} of {}, {new} has {share}{because}{next}", steps.count())
-        }
+/// Returns the account of the first rollout of a service. A member of release 0.13 sends none; then it is what the list tells.
+pub(super) fn account(service: &Service, release: &[Service]) -> Option<RolloutAccount> {
+    fn state(service: &Service) -> Option<ServiceState<'_>> {
+        let NamespaceRollouts { ns, rollouts, now, .. } = &service.inner;
+        Some(ServiceState {
+            ns,
+            rollout: rollouts.first()?,
+            details: &service.extension,
+            now: now.as_ref(),
+            nodes: None,
+        })
     }
+
+    service.extension.account.clone().or_else(|| {
+        let own = state(service)?;
+        let others = release
+            .iter()
+            .filter_map(state)
+            .filter(|other| other.ns != own.ns && other.rollout.id == own.rollout.id);
+        Some(RolloutAccount::new(&own, &iter::once(own).chain(others).collect::<Vec<_>>(), &[]))
+    })
+}
+
+/// Describes the state of a rollout in one line. Without its account, the line has no share.
+pub(super) fn summary(rollout: &Rollout, account: Option<&RolloutAccount>) -> String {
+    let Rollout { state, reason, settings, .. } = rollout;
+    let sentence = account.map_or_else(|| headline(rollout), |account| account.summary.clone());
+    let because = if reason.is_empty() { String::new() } else { format!(": {reason}") };
+    let is_manual = settings.manual && *state == RolloutState::Running;
+    let next = match (is_manual, rollout.is_last_step()) {
+        (true, true) => "; `rollout promote` completes it",
+        (true, false) => "; the next step begins with `rollout promote`",
+        (false, _) => "",
+    };
+    plain_line(&format!("{sentence}{because}{next}"))
+}
+
+/// As [`summary`], for the rollout that a change has returned. The change is made, so a failed read is no error.
+pub(super) async fn summary_after_change(client: &Client, ns: &NamespaceName, rollout: &Rollout) -> String {
+    let listed = if rollout.state.is_active() { find(client, ns, false).await.ok() } else { None };
+    let same = listed.filter(|(_, last)| last == rollout);
+    summary(rollout, same.and_then(|(service, _)| account(&service, &[])).as_ref())
 }
 
 /// Returns the verdict as one line, unless [`summary`] already has it.
@@ -98,9 +121,4 @@ pub(super) fn suggestion(details: &RolloutDetails) -> Option<String> {
 /// Returns a line with this label for each path.
 pub(super) fn path_lines<'a>(label: &str, paths: impl IntoIterator<Item = &'a String>) -> String {
     paths.into_iter().map(|path| [label, ": ", &plain_line(path), "\n"].concat()).collect()
-}
-
-/// As [`summary`], for the rollout that a change has returned.
-pub(super) async fn summary_after_change(_: &Client, _: &NamespaceName, rollout: &Rollout) -> String {
-    summary(rollout)
 }

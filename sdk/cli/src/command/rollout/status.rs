@@ -2,17 +2,20 @@
 
 use std::fmt::Write as _;
 
-use kenger_sdk::{Client, Consistency, NodeQuery};
-use kenger_types::api::{NamespaceRollouts, RolloutNow};
-use kenger_types::rollout::{Evidence, Rollout, RolloutState, Tally};
+use kenger_sdk::Client;
+use kenger_types::api::RolloutNow;
+use kenger_types::rollout::{Rollout, Tally};
+use kenger_types::rollout_account::{RolloutAccount, Step, StepStatus};
 use kenger_types::traffic::percent;
-use kenger_types::{NamespaceName, NodeStatus};
+use kenger_types::{NamespaceName, Share};
 
-use super::release::{Service, find, path_lines, release, suggestion, summary, verdict};
+use super::release::{Service, account, find, path_lines, release, suggestion, summary, verdict};
 use crate::clock;
 use crate::command::{consistency, remark_staleness};
 use crate::error::CommandError;
 use crate::output::{Output, Table, age, since};
+
+const UNKNOWN: &str = "unknown";
 
 pub(super) async fn status(
     client: &Client,
@@ -24,7 +27,6 @@ pub(super) async fn status(
         return output.answer(&find(client, ns, stale).await?.0, String::new);
     }
     let services = release(client, ns, stale).await?;
-    let missing = missing_versions(client, &services, consistency(stale)).await?;
     output.answer(&services, || {
         let rollouts =
             || services.iter().flat_map(|service| service.rollouts.first().map(|it| (service, it)));
@@ -38,10 +40,9 @@ pub(super) async fn status(
             if !flags.is_empty() {
                 let _ = writeln!(text, "options: {flags}");
             }
-            let _ = writeln!(text, "{}", summary(rollout));
-            if !missing.is_empty() {
-                let _ = writeln!(text, "no node is online of: {}", missing.join(", "));
-            }
+            let account = account(service, &services);
+            let _ = writeln!(text, "{}", summary(rollout, account.as_ref()));
+            text.extend(account.map(|account| format!("steps: {}\n", steps(&account))));
             let now = service.now.as_ref().filter(|_| rollout.state.is_active());
             if let Some(RolloutNow { step_seconds, reporting, silent, .. }) = now {
                 let _ = writeln!(
@@ -55,29 +56,13 @@ pub(super) async fn status(
     })
 }
 
-/// Returns the new versions without which a release cannot begin.
-async fn missing_versions(
-    client: &Client,
-    services: &[Service],
-    consistency: Consistency,
-) -> Result<Vec<String>, CommandError> {
-    let mut missing = Vec::new();
-    for NamespaceRollouts { ns, rollouts, .. } in
-        services.iter().map(|service| &service.inner).filter(|_| services.len() > 1)
-    {
-        let Some(rollout) = rollouts.first().filter(|it| it.state == RolloutState::Waiting) else { continue };
-        let query = NodeQuery {
-            ns: Some(ns.clone()),
-            status: Some(NodeStatus::Online),
-            consistency,
-            ..NodeQuery::default()
-        };
-        let nodes = client.nodes(&query).await?.data;
-        if nodes.iter().all(|node| node.metadata.version().unwrap_or_default() != rollout.to.as_str()) {
-            missing.push(format!("{} ({ns})", rollout.to.label()));
-        }
-    }
-    Ok(missing)
+/// Lists the steps with what has become of them.
+fn steps(account: &RolloutAccount) -> String {
+    let step = |step: &Step| match step.status {
+        StepStatus::Pending => step.share.to_string(),
+        status => format!("{} {status}", step.share),
+    };
+    account.steps.iter().map(step).collect::<Vec<_>>().join(", ")
 }
 
 /// Shows the stats of the current step, or those of the last decision.
@@ -98,23 +83,30 @@ fn stats(services: &[Service]) -> String {
     for service in services {
         let Some(rollout) = service.rollouts.first() else { continue };
         let now = service.now.as_ref().filter(|_| rollout.state.is_active());
-        let Evidence { canary, stable, .. } = now.map_or(&rollout.evidence, |now| &now.evidence);
-        let versions = [(&rollout.from, rollout.share.rest(), stable), (&rollout.to, rollout.share, canary)];
-        for (version, share, Tally { requests, failed, refused }) in versions {
+        let Some(RolloutAccount { share, evidence, .. }) = account(service, services) else { continue };
+        let versions = [
+            (&rollout.from, share.map(Share::rest), evidence.map(|it| it.stable)),
+            (&rollout.to, share, evidence.map(|it| it.canary)),
+        ];
+        for (version, share, tally) in versions {
+            let part = |count: fn(Tally) -> u64| {
+                let used = tally.filter(|tally| tally.requests > 0);
+                used.map(|tally| format!("{:.2}%", percent(count(tally), tally.requests))).unwrap_or_default()
+            };
             let cells = [
                 service.ns.to_string(),
                 version.label().to_owned(),
-                share.to_string(),
-                requests.to_string(),
-                format!("{:.2}%", percent(*failed, *requests)),
-                format!("{:.2}%", percent(*refused, *requests)),
+                share.map_or_else(|| UNKNOWN.to_owned(), |share| share.to_string()),
+                tally.map_or_else(|| UNKNOWN.to_owned(), |tally| tally.requests.to_string()),
+                part(|tally| tally.failed),
+                part(|tally| tally.refused),
             ];
             table.row(TITLES.iter().zip(cells).filter(|(title, _)| is_shown(title)).map(|(_, cell)| cell));
         }
 
         let about = if services.len() == 1 { String::new() } else { format!(" on {}", service.ns) };
         if let Some(calls) = now.map(|now| now.direct_calls).filter(|calls| *calls > 0) {
-            let requests = canary.requests + stable.requests;
+            let requests = evidence.map_or(0, |it| it.canary.requests + it.stable.requests);
             let _ = writeln!(
                 verdicts,
                 "direct calls{about}: {calls} of these {requests} requests were reported by callers"
@@ -124,9 +116,6 @@ fn stats(services: &[Service]) -> String {
             let _ = writeln!(verdicts, "verdict{about}: {verdict}");
         }
         verdicts += &path_lines(&format!("changed{about}"), &service.extension.changed_paths);
-        if !service.extension.options.diverted.is_empty() && now.is_none_or(|now| now.reporting > 0) {
-            let _ = writeln!(verdicts, "meanwhile, visitors{about} return to {}", rollout.from.label());
-        }
         verdicts += &path_lines(&format!("accepted{about}"), &service.extension.options.accepted);
         verdicts.extend(suggestion(&service.extension).map(|lines| lines + "\n"));
     }
@@ -152,7 +141,9 @@ pub(super) async fn list(
         for (service, rollout) in
             found.iter().flat_map(|it| it.rollouts.iter().map(move |rollout| (it, rollout)))
         {
-            let Rollout { from, to, state, share, started_at, by, reason, .. } = rollout;
+            let share =
+                account(service, &found).filter(|_| rollout.state.is_active()).and_then(|it| it.share);
+            let Rollout { from, to, state, started_at, by, reason, .. } = rollout;
             let verdict =
                 service.extension.verdict.as_ref().filter(|_| state.is_active() && reason.is_empty());
             table.row([
@@ -160,7 +151,7 @@ pub(super) async fn list(
                 from.label().to_owned(),
                 to.label().to_owned(),
                 state.to_string(),
-                if state.is_active() { share.to_string() } else { "-".to_owned() },
+                share.map(|share| share.to_string()).unwrap_or_default(),
                 since(*started_at, now),
                 by.clone(),
                 verdict.unwrap_or(reason).clone(),

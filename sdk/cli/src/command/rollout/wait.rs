@@ -8,7 +8,8 @@ use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::{Extended, NamespaceName, Revision, text};
 use tokio::time::Instant;
 
-use super::release::{find, path_lines, suggestion, summary, verdict};
+use super::release::{account, find, path_lines, suggestion, summary, verdict};
+use crate::clock;
 use crate::command::gateway::check_rollout_is_followed;
 use crate::error::CommandError;
 use crate::output::{Format, Output};
@@ -44,6 +45,7 @@ pub struct Progress {
     id: Option<Revision>,
     output: Output,
     shown: Option<Rollout>,
+    shown_summary: String,
     shown_paths: Vec<String>,
     has_suggested: bool,
     printed_at: Instant,
@@ -56,6 +58,7 @@ impl Progress {
             id,
             output: Output::new(Format::Table, false),
             shown: None,
+            shown_summary: String::new(),
             shown_paths: Vec::new(),
             has_suggested: false,
             printed_at: Instant::now(),
@@ -70,15 +73,20 @@ impl Progress {
         let (found, latest) = find(client, ns, false).await?;
         // Meanwhile, another one may have begun.
         let id = *self.id.get_or_insert(latest.id);
+        let account = account(&found, &[]).filter(|_| latest.id == id);
         let rollout = match found.inner.rollouts.into_iter().skip(1).find(|rollout| rollout.id == id) {
             Some(earlier) => earlier.into(),
             None => Extended { inner: latest, extension: found.extension },
         };
 
         let has_changed = self.shown.as_ref() != Some(&rollout.inner);
-        if has_changed {
-            self.output.line(&rollout, || format!("{}  {}", rollout.changed_at, summary(&rollout)))?;
+        // The share in effect can change without the rollout. JSON has a line for each change of the rollout.
+        let summary = summary(&rollout, account.as_ref());
+        if has_changed || (summary != self.shown_summary && !self.output.is_json()) {
+            let at = if has_changed { rollout.changed_at } else { clock::now() };
+            self.output.line(&rollout, || format!("{at}  {summary}"))?;
             self.shown = Some(rollout.inner.clone());
+            self.shown_summary = summary;
         }
         if let Some(lines) = suggestion(&rollout.extension).filter(|_| !self.has_suggested) {
             lines.lines().for_each(|line| self.output.remark(&format!("  {line}")));
@@ -96,10 +104,16 @@ impl Progress {
         }
 
         if rollout.state == RolloutState::Blocked {
-            let paths = &rollout.extension.changed_paths;
-            let new = paths.iter().filter(|path| !self.shown_paths.contains(path));
-            path_lines("  changed", new).lines().for_each(|line| self.output.remark(line));
-            self.shown_paths.clone_from(paths);
+            let mut lines = Vec::new();
+            for (service, paths) in account.iter().flat_map(|account| &account.paths_to_accept) {
+                let about = if rollout.with.is_empty() { String::new() } else { format!(" on {service}") };
+                lines.extend(path_lines(&format!("  changed{about}"), paths).lines().map(str::to_owned));
+            }
+            lines
+                .iter()
+                .filter(|line| !self.shown_paths.contains(line))
+                .for_each(|line| self.output.remark(line));
+            self.shown_paths = lines;
         }
 
         if rollout.state == RolloutState::Done || (has_changed && rollout.state.is_active()) {

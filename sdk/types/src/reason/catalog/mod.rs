@@ -79,6 +79,7 @@ mod container_problems;
 mod integration_problems;
 mod member_problems;
 mod nodes;
+mod rollout_states;
 mod rollouts;
 mod traffic_problems;
 
@@ -88,6 +89,7 @@ pub use container_problems::*;
 pub use integration_problems::*;
 pub use member_problems::*;
 pub use nodes::*;
+pub use rollout_states::*;
 pub use rollouts::*;
 pub use traffic_problems::*;
 
@@ -99,6 +101,7 @@ pub mod code {
     pub use super::integration_problems::code::*;
     pub use super::member_problems::code::*;
     pub use super::nodes::code::*;
+    pub use super::rollout_states::code::*;
     pub use super::rollouts::code::*;
     pub use super::traffic_problems::code::*;
 }
@@ -107,6 +110,7 @@ pub(super) fn entries() -> impl Iterator<Item = &'static Entry> {
     [
         common::ENTRIES,
         rollouts::ENTRIES,
+        rollout_states::ENTRIES,
         comparisons::ENTRIES,
         nodes::ENTRIES,
         member_problems::ENTRIES,
