@@ -138,6 +138,8 @@ fn dashboard_endpoints() -> Vec<Endpoint> {
         undocumented(Method::GET, "/ui/ns/{name}", VIEWER, Read, dashboard::show),
         undocumented(Method::GET, "/ui/action", VIEWER, Read, dashboard::action),
         undocumented(Method::POST, dashboard::PREVIEW, VIEWER, Read, dashboard::action).with_body(),
+        undocumented(Method::POST, "/ui/password", Access::ClusterAdmin, Read, dashboard::hash_password)
+            .with_body(),
         undocumented(Method::POST, "/ui/login", VIEWER, Read, dashboard::login),
         undocumented(Method::POST, "/ui/logout", Access::Open, Read, dashboard::logout),
         undocumented(Method::GET, "/ui/page.js", Access::Open, Read, dashboard::script),

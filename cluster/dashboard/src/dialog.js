@@ -14,6 +14,8 @@ let typing, newest = 0, previews = 0, isSending = false;
 let opened = typedTexts();
 // The viewer has logged in from a dialog, perhaps with other rights than the page shows.
 let isPageOutdated = false;
+// The last password of the open dialog, and the promise of its hash. Each hash has another salt, and would change the command.
+let hashed;
 
 function fieldsForm() {
   return place?.querySelector('form[data-fields]');
@@ -95,11 +97,37 @@ function askForLogin(login) {
   if (!place.querySelector(LOGIN)) showFailure(errorMessage(null, texts.loggedOut), login);
 }
 
+// Returns the member's response with the hash of a password.
+async function hash(password) {
+  if (hashed?.password !== password) {
+    const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(password) };
+    hashed = { password, response: fetch('/ui/password', request).then(response => response.json()).catch(() => ({})) };
+  }
+  const response = await hashed.response;
+  if (!response.data) hashed = null;
+  return response;
+}
+
 // Shows the action with the present values of its fields. They go in the body, because a value may be long or secret.
 async function preview() {
   const form = fieldsForm();
-  const body = JSON.stringify(Object.fromEntries(new FormData(form)));
+  const fields = Object.fromEntries(new FormData(form));
   clearTimeout(typing);
+
+  const password = form.querySelector('[data-hashed]');
+  if (password?.value) {
+    const number = ++newest;
+    const { data, error, message } = await hash(password.value);
+    if (number !== newest) return false;
+    // Without a session, the preview asks for a login.
+    if (!data && error !== 'unauthenticated') {
+      showFailure(errorMessage(error, message ?? texts.unavailable));
+      return false;
+    }
+    fields[password.dataset.hashed] = data;
+  }
+
+  const body = JSON.stringify(fields);
   // The member would close the connection during the upload, and the browser would not get its error.
   if (new Blob([body]).size > Number(form.dataset.maxBytes)) {
     newest++;
@@ -153,7 +181,13 @@ async function send(form) {
   const output = form.querySelector('output');
   // The empty reason tells the audit log that an operator acts, not a service.
   const headers = { 'content-type': 'application/json', 'x-kenger-page': '1', 'x-kenger-reason': '' };
-  if (form.elements.token) headers['x-api-token'] = form.elements.token.value.trim();
+  const token = form.elements.token?.value.trim();
+  // `fetch` would throw as if the member were down.
+  if (/[^!-~]/.test(token ?? '')) {
+    output.textContent = texts.invalidToken;
+    return false;
+  }
+  if (token !== undefined) headers['x-api-token'] = token;
   button.disabled = isSending = true;
   clearTimeout(typing);
   newest++;
@@ -229,6 +263,8 @@ dialog?.addEventListener('cancel', event => {
 dialog?.addEventListener('close', () => {
   clearTimeout(typing);
   newest++;
+  hashed = null;
+  for (const password of dialog.querySelectorAll('[data-hashed]')) password.value = '';
   if (isPageOutdated) location.reload();
 });
 

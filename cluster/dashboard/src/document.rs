@@ -182,10 +182,14 @@ fn body(language: Language, content: &Markup) -> Markup {
         "Your session has ended. Log in again to continue with what you have typed.",
         "会话已结束。重新登录后可继续编辑，已输入的内容不会丢失。",
     );
+    let invalid_token = language.of(
+        "The token is invalid: it has a space or another character that no token has. Copy it again.",
+        "令牌无效：其中有空格或其他不属于令牌的字符，请重新复制。",
+    );
     let discard = language.of("Discard what you have typed?", "要放弃已输入的内容吗？");
 
     html! {
         body data-errors=[headlines(language)] data-lost=(lost) data-unavailable=(unavailable) data-changed=(changed)
-            data-logged-out=(logged_out) data-discard=(discard) { (content) }
+            data-logged-out=(logged_out) data-invalid-token=(invalid_token) data-discard=(discard) { (content) }
     }
 }

@@ -1,22 +1,16 @@
 //! Routes and policies.
 
+use kenger_manifest::spec_lines;
 use kenger_types::NamespaceName;
 use kenger_types::resource::Resource;
 use kenger_types::route::{Action, Route};
 use maud::{Markup, html};
-use serde::Serialize;
 
 use crate::format::{RateTexts, ago, stored_name};
 use crate::link::{dialog_link, namespace_link};
 use crate::list::{Column, Listing};
 use crate::model::{Figures, List, Viewer};
 use crate::search::{Search, Searchable};
-
-/// Returns fields in the syntax of `kengerctl apply`.
-pub(crate) fn toml_text(fields: &impl Serialize) -> String {
-    // Only `null` has no TOML form, and stored specs omit unset fields.
-    toml::to_string(fields).unwrap_or_default()
-}
 
 pub(crate) fn routes(viewer: &Viewer, figures: &Figures, routes: &List<Resource>) -> Markup {
     let language = viewer.language;
@@ -51,7 +45,7 @@ pub(crate) fn route_columns(viewer: &Viewer) -> Vec<Column> {
         Column::new(language.of("Host and path", "主机与路径")),
         Column::new(language.of("Target", "目标")),
         Column::new(language.of("Target's requests/s", "目标的每秒请求")).class("n minor"),
-        Column::new(language.of("Options", "选项")).class("minor"),
+        Column::new(language.of("Options", "选项")),
         Column::new(language.of("Changed", "变更时间")).class("minor"),
     ];
     columns.extend(viewer.is_cluster_admin.then(|| Column::actions(language)));
@@ -64,7 +58,7 @@ pub(crate) fn route_row(viewer: &Viewer, figures: &Figures, resource: &Resource)
     let total = route.namespace.as_ref().and_then(|name| figures.total(name));
     let name = [("name", resource.name.as_str())];
 
-    html! { tr {
+    html! { tr id=(format!("route-{}", resource.name)) {
         td.name { (stored_name(resource.name.as_str())) }
         td.name { @match route.action() {
             Action::Forward(namespace) => (namespace_link(namespace)),
@@ -72,7 +66,7 @@ pub(crate) fn route_row(viewer: &Viewer, figures: &Figures, resource: &Resource)
             Action::Hidden => span.quiet { (language.of("hidden", "无权查看")) },
         } }
         td.n.minor { (RateTexts::new(total.as_ref()).per_second) }
-        td.minor { @for option in route.options() { span.badge { (option) } " " } }
+        td.options { @for option in route.options() { span.badge { (option) } " " } }
         td.minor { (ago(viewer, resource.updated_at)) }
         @if viewer.is_cluster_admin { td.actions {
             (dialog_link(language.of("Edit", "编辑"), "route", &name))
@@ -83,7 +77,7 @@ pub(crate) fn route_row(viewer: &Viewer, figures: &Figures, resource: &Resource)
 
 pub(crate) fn policy(viewer: &Viewer, name: &NamespaceName, policy: Option<&Resource>) -> Markup {
     let language = viewer.language;
-    let text = policy.map(|policy| toml_text(&policy.spec)).unwrap_or_default();
+    let text = policy.map(|policy| spec_lines(&policy.spec.value())).unwrap_or_default();
 
     html! {
         div.heading {

@@ -3,7 +3,7 @@
 use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate, path};
 use kenger_types::config::{ConfigEntry, ConfigValue, ValueType, typed_value};
 use kenger_types::{ConfigKey, Description, Invalid, Revision};
-use maud::html;
+use maud::{Markup, html};
 use serde_json::Value;
 
 use super::editor::Editor;
@@ -11,6 +11,7 @@ use super::obstacle::Obstacle;
 use super::scope::{Dialog, Plan, json, words};
 use crate::config::value_text;
 use crate::diff::diff;
+use crate::language::Language;
 
 const TYPES: [&str; 5] = ["str", "int", "float", "bool", "json"];
 
@@ -35,6 +36,18 @@ impl Draft {
         Self::new(entry.value_type, &entry.description, &entry.value)
     }
 
+    /// Shows each field that a write of `next` changes.
+    fn diff(&self, language: Language, next: &Self) -> Markup {
+        let fields = [
+            (language.of("Value", "值"), &self.text, &next.text),
+            (language.of("Type", "类型"), &self.value_type, &next.value_type),
+            (language.of("Description", "说明"), &self.description, &next.description),
+        ];
+        html! { @for (label, before, after) in fields { @if before != after {
+            p.object { (label) } (diff(language, before, after))
+        } } }
+    }
+
     fn parse(&self) -> Result<(ValueType, Description, Value), Invalid> {
         let value_type = self.value_type.parse()?;
         let value = typed_value(value_type, self.text.clone())?;
@@ -43,10 +56,13 @@ impl Draft {
 }
 
 impl Editor<'_> {
-    /// Returns `None` if the entry was deleted meanwhile.
+    /// Returns `None` if the entry was deleted before the dialog opened.
     pub(super) fn config(&self, found: Option<&ConfigEntry>) -> Option<Dialog> {
         let language = self.language;
-        let current = if self.is_new() { None } else { Some(found?) };
+        if self.is_gone(found.is_some()) {
+            return None;
+        }
+        let current = found.filter(|_| !self.is_new());
         let stored = current.map(Draft::of).unwrap_or_default();
         let draft = Draft {
             value_type: self.typed("type", current.map_or(TYPES[0], |_| &stored.value_type)).to_owned(),
@@ -66,6 +82,7 @@ impl Editor<'_> {
         let name = self.name();
         let title = match current {
             Some(_) => say!(language, "Save {name}", "保存 {name}"),
+            None if !self.is_new() => say!(language, "Create {name} again", "重新创建 {name}"),
             None => language.of("Add the entry", "添加配置项").to_owned(),
         };
         let plan = self.check_name(found.is_some()).and_then(|()| self.config_plan(current, &stored, &draft));
@@ -87,15 +104,13 @@ impl Editor<'_> {
         }
 
         let mut command = words(["config", "set"]);
-        let mut effects =
+        let effects =
             vec![language.of("Watchers get the change immediately.", "监听者会立即收到变更。").to_owned()];
         if draft.value_type != stored.value_type {
             command.push(format!("--type={value_type}"));
-            effects.push(say!(language, "The type becomes {value_type}.", "类型设为 {value_type}。"));
         }
         if draft.description != stored.description {
             command.push(format!("--description={}", draft.description));
-            effects.push(language.of("The description changes.", "说明将被修改。").to_owned());
         }
         let check = self.conflict_check(revision(current));
         let base = check.base();
@@ -125,7 +140,7 @@ impl Editor<'_> {
                 (path::CONFIG_UPDATE, json(&update))
             }
         };
-        let diff = diff(language, &stored.text, &draft.text);
+        let diff = stored.diff(language, &draft);
         let has_conflict = check.has_conflict();
         Ok(Plan { effects, diff, command, input, path, body, has_conflict, ..Plan::default() })
     }
@@ -141,7 +156,7 @@ impl Editor<'_> {
         let body = ConfigDelete { id: Some(entry.id), key: None, if_revision: Some(base) };
         let plan = Plan {
             effects: vec![language.of("You can undo this under History.", "可在变更历史中撤销。").to_owned()],
-            diff: diff(language, &Draft::of(entry).text, ""),
+            diff: Draft::of(entry).diff(language, &Draft::default()),
             has_conflict: check.has_conflict(),
             ..Plan::new(path::CONFIG_DELETE, &body, command)
         };

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use super::fields::{Fields, digest};
 use crate::language::Language;
 
-const OPENED_AT: &str = "opened-at";
+pub(super) const OPENED_AT: &str = "opened-at";
 const OPENED_WITH: &str = "opened-with";
 const OVERWRITE: &str = "overwrite";
 
@@ -75,6 +75,11 @@ impl ConflictCheck {
 
     fn question(&self, language: Language) -> String {
         match &self.part {
+            None if self.current == Revision(0) => say!(
+                language,
+                "Someone has deleted this since you opened it. Create it again.",
+                "你打开之后，其他人删除了它。重新创建。"
+            ),
             Some(Part { current, .. }) => say!(
                 language,
                 "Someone has changed this since you opened it, to {current}. Overwrite that change.",

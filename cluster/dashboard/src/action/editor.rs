@@ -3,7 +3,7 @@
 use kenger_types::Revision;
 use maud::{Markup, html};
 
-use super::conflict::ConflictCheck;
+use super::conflict::{ConflictCheck, OPENED_AT};
 use super::fields::Fields;
 use super::obstacle::Obstacle;
 use crate::language::Language;
@@ -22,6 +22,11 @@ impl Editor<'_> {
 
     pub(super) fn is_new(&self) -> bool {
         !self.fields.contains_key("name")
+    }
+
+    /// Returns true if the object was deleted before the dialog opened. After that, the draft can create it again.
+    pub(super) fn is_gone(&self, exists: bool) -> bool {
+        !exists && !self.is_new() && !self.fields.contains_key(OPENED_AT)
     }
 
     pub(super) fn name(&self) -> &str {

@@ -1,14 +1,12 @@
 //! Adds, edits and deletes routes and policies, in the syntax of `kengerctl apply`.
 
-use std::collections::BTreeMap;
-
-use kenger_manifest::{normalize_route, route_name, spec_fields};
+use kenger_manifest::{normalize_route, route_name, spec_fields, spec_lines};
 use kenger_types::api::{ResourceBatch, ResourceDelete, ResourcePut, path};
 use kenger_types::policy::Policy;
 use kenger_types::resource::{Kind, PublicKind, Resource, ResourceKey, Spec};
 use kenger_types::route::Route;
 use kenger_types::{Invalid, NamespaceName, Reason, Revision, parse};
-use maud::html;
+use maud::{Markup, html};
 use serde_json::Value;
 
 use super::editor::Editor;
@@ -16,18 +14,18 @@ use super::obstacle::Obstacle;
 use super::opening::Opening;
 use super::scope::{Dialog, Plan, words};
 use crate::diff::diff;
-use crate::resource::toml_text;
 
 const ROUTE_EXAMPLE: &str = "strip_prefix = true\ncompress = true\nrate = \"50/s\"\n\n# Instead of a namespace:\n\
                              redirect = \"https://www.example.com\"";
-const POLICY_EXAMPLE: &str = "[balance]\nmethod = \"least_requests\"\n\n[rollout]\nauto = true";
+const POLICY_EXAMPLE: &str = "balance.method = \"least_requests\"\nrollout.auto = true";
 const NAMESPACE: &str = "namespace";
+const PASSWORD_HASH: &str = "password-hash";
 
 /// Describes the paths that a request would open.
 pub(super) type Loss<'a> = &'a dyn Fn(&ResourceBatch) -> Option<Reason>;
 
 impl Editor<'_> {
-    /// Returns `None` if the route was deleted meanwhile.
+    /// Returns `None` if the route was deleted before the dialog opened.
     pub(super) fn route(
         &self,
         found: Option<&Resource>,
@@ -35,10 +33,13 @@ impl Editor<'_> {
         loss: Loss<'_>,
     ) -> Option<Dialog> {
         let language = self.language;
-        let current = if self.is_new() { None } else { Some(found?) };
+        if self.is_gone(found.is_some()) {
+            return None;
+        }
+        let current = found.filter(|_| !self.is_new());
         let mut options = current.map(|route| route.spec.clone()).unwrap_or_default().value();
         let stored_target = options.as_object_mut().and_then(|options| options.remove(NAMESPACE));
-        let stored_options = toml_text(&options);
+        let stored_options = spec_lines(&options);
         let target =
             self.typed("target", stored_target.as_ref().and_then(Value::as_str).unwrap_or_default()).trim();
         let text = self.typed("text", &stored_options);
@@ -46,6 +47,7 @@ impl Editor<'_> {
         let plan = self.check_name(found.is_some()).and_then(|()| {
             let mut spec = parse_toml(text)?;
             self.set_target(&mut spec, target)?;
+            self.set_password(&mut spec)?;
             normalize_route(&mut spec)?;
             let name = route_name(self.name())?;
             let (mut plan, spec) = self.put::<Route>(name.as_str(), current, spec, loss)?;
@@ -64,11 +66,13 @@ impl Editor<'_> {
             (self.name_input(language.of("Host and path", "主机与路径"), "shop.example.com/api"))
             label { (language.of("Namespace", "命名空间")) input type="text" name="target" value=(target); }
             (self.text_area(language.of("Options (TOML)", "选项（TOML）"), text, ROUTE_EXAMPLE))
+            (self.login_inputs())
             (self.conflict_check(revision(current)).input(language))
         };
         let name = self.name();
         let title = match current {
             Some(_) => say!(language, "Save the route {name}", "保存路由 {name}"),
+            None if !self.is_new() => say!(language, "Create {name} again", "重新创建 {name}"),
             None => language.of("Add the route", "添加路由").to_owned(),
         };
         Some(Dialog { title, fields, plan })
@@ -90,6 +94,38 @@ impl Editor<'_> {
         Ok(())
     }
 
+    /// The password has no name, so that no form sends it. `dialog.js` has it hashed, and adds the hash to the fields.
+    fn login_inputs(&self) -> Markup {
+        let language = self.language;
+        html! {
+            fieldset {
+                legend { (language.of("Require a login: add a user, or change a password", "要求登录：添加用户或修改密码")) }
+                label { (language.of("User", "用户")) input type="text" name="user" value=(self.typed("user", "")); }
+                label { (language.of("Password", "密码")) input type="password" data-hashed=(PASSWORD_HASH) autocomplete="new-password"; }
+            }
+            // Without a button, Enter submits no form that has several fields.
+            button type="submit" hidden {}
+        }
+    }
+
+    /// Adds the user of the fields to those in the options.
+    fn set_password(&self, options: &mut Value) -> Result<(), Obstacle> {
+        let language = self.language;
+        let missing = match (self.typed("user", "").trim(), self.typed(PASSWORD_HASH, "")) {
+            ("", "") => return Ok(()),
+            ("", _) => language.of("Enter the user for this password.", "请输入此密码对应的用户。"),
+            (_, "") => language.of("Enter the password of this user.", "请输入此用户的密码。"),
+            (user, hash) => {
+                // Validation rejects `passwords` of another type.
+                if let passwords @ (Value::Null | Value::Object(_)) = &mut options["passwords"] {
+                    passwords[user] = hash.into();
+                }
+                return Ok(());
+            }
+        };
+        Err(Obstacle::Notice(missing.to_owned()))
+    }
+
     pub(super) fn delete_route(&self, route: &Resource, loss: Loss<'_>) -> Dialog {
         let language = self.language;
         let name = route.name.as_str();
@@ -105,7 +141,7 @@ impl Editor<'_> {
         let command = words(["route", "delete", name, &format!("--if-revision={base}")]);
         let plan = Plan {
             warnings: vec![warning.to_owned()],
-            diff: diff(language, &toml_text(&route.spec), ""),
+            diff: diff(language, &spec_lines(&route.spec.value()), ""),
             has_conflict: check.has_conflict(),
             ..self.plan(batch, command, loss)
         };
@@ -118,7 +154,7 @@ impl Editor<'_> {
 
     pub(super) fn policy(&self, name: &NamespaceName, current: Option<&Resource>, loss: Loss<'_>) -> Dialog {
         let language = self.language;
-        let stored = current.map(|policy| toml_text(&policy.spec)).unwrap_or_default();
+        let stored = current.map(|policy| spec_lines(&policy.spec.value())).unwrap_or_default();
         let text = self.typed("text", &stored);
 
         let plan =
@@ -145,8 +181,8 @@ impl Editor<'_> {
             return Err(self.unchanged());
         }
 
-        let file = BTreeMap::from([(K::NAME, BTreeMap::from([(key.name.as_str(), &spec)]))]);
-        let input = toml_text(&file);
+        let lines = spec_lines(&spec.value());
+        let input = format!("[{}.{}]\n{lines}", K::NAME, kenger_manifest::toml_key(key.name.as_str()));
         let check = self.conflict_check(revision(current));
         let mut batch = ResourceBatch::default();
         batch.create_namespaces = true;
@@ -158,7 +194,7 @@ impl Editor<'_> {
                     .of("All gateways apply the change immediately.", "所有网关会立即应用此更改。")
                     .to_owned(),
             ],
-            diff: diff(language, &toml_text(&stored), &toml_text(&spec)),
+            diff: diff(language, &spec_lines(&stored.value()), &lines),
             input: Some(input),
             has_conflict: check.has_conflict(),
             ..self.plan(batch, words(["apply", "-"]), loss)
