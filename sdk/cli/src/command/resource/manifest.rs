@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kenger_manifest::{normalize_route, route_name, spec_fields};
+use kenger_manifest::{distinguish_headers, normalize_route, route_name, spec_fields};
 use kenger_types::resource::{Kind, Resource, ResourceKey, Spec};
 use kenger_types::route::Route;
 use kenger_types::{Invalid, parse};
@@ -23,7 +23,10 @@ pub(super) type Manifest = BTreeMap<ResourceKey, Spec>;
 pub(super) fn render(resources: &[Resource]) -> Result<String, toml::ser::Error> {
     let mut kinds = BTreeMap::<_, BTreeMap<_, _>>::new();
     for resource in resources {
-        kinds.entry(&resource.kind).or_default().insert(&resource.name, &resource.spec);
+        kinds
+            .entry(&resource.kind)
+            .or_default()
+            .insert(&resource.name, distinguish_headers(resource.spec.value()));
     }
     Ok(format!("{HEADER}\n{}", toml::to_string(&kinds)?))
 }
