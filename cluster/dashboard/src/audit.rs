@@ -50,6 +50,7 @@ pub(crate) fn log(viewer: &Viewer, page: &AuditPage, undone: &BTreeSet<Revision>
 fn entry(viewer: &Viewer, entry: &AuditEntry, is_undone: bool) -> Markup {
     let language = viewer.language;
     let undoable = entry.revision.filter(|_| entry.undoable && !is_undone);
+    let size = entry.changes.len() + entry.more_changes;
 
     html! { li id=(format!("entry-{}", entry.id)) {
         details {
@@ -58,7 +59,7 @@ fn entry(viewer: &Viewer, entry: &AuditEntry, is_undone: bool) -> Markup {
                 span {
                     b { (action(entry)) } " "
                     @if let Some(first) = entry.changes.first() { (object(first)) }
-                    @if entry.changes.len() > 1 { " +" (entry.changes.len() - 1) }
+                    @if size > 1 { " " span.badge { (say!(language, "{size} changes", "{size} 项变更")) } }
                     @if let Some(reason) = &entry.reason { " · " q { (reason) } }
                     @if is_undone { " " span.badge.quiet { (undone_label(language)) } }
                 }
@@ -102,41 +103,47 @@ pub fn action_name(action: &str, kind: &str, is_deletion: bool) -> String {
 /// Shows the beginning of an entry's diffs. Collapsed rows are part of the page too, and a value can have 256 KiB.
 fn row_changes(language: Language, entry: &AuditEntry) -> Markup {
     let mut budget = Budget::new(ROW_LINES_MAX, ROW_LINE_CHARS_MAX);
-    let shown = changes(language, &entry.changes, |before, after| match before == after {
+    let shown = changes(&entry.changes, |before, after| match before == after {
         true => html! { p.quiet { (budget.fit(before.trim_end())) } },
         false => diff_within(language, before, after, &mut budget),
     });
+    let more = entry.changes.len().saturating_sub(CHANGES_MAX) + entry.more_changes;
 
     html! {
         (shown)
-        @if budget.is_exceeded || entry.changes.len() > CHANGES_MAX { p.quiet {
+        @if more > 0 { p.quiet { (say!(language, "and {more} more changes", "另有 {more} 项变更")) } }
+        @if budget.is_exceeded || more > 0 { p.quiet {
             (language.of("Truncated. Show the whole change with ", "内容已截断。可用此命令查看完整变更："))
             code { "kengerctl history --before=" (entry.id.saturating_add(1)) " --limit=1 -o json" }
         } }
     }
 }
 
-/// Shows the diffs of an undo.
+/// Shows the first diffs of an undo, and names all other objects.
 pub(crate) fn reversal(language: Language, undone: &[AuditChange]) -> Markup {
-    changes(language, undone, |before, after| match before == after {
+    let shown = changes(undone, |before, after| match before == after {
         true => html! { p.quiet { (before) } },
         false => diff(language, after, before),
-    })
+    });
+    let others = undone.get(CHANGES_MAX..).unwrap_or_default();
+    let more = others.len();
+
+    html! {
+        (shown)
+        @if more > 0 {
+            p.object { (say!(language, "and {more} more changes", "另有 {more} 项变更")) }
+            pre tabindex="0" { @for change in others { (change.kind) " " (object(change)) "\n" } }
+        }
+    }
 }
 
 /// `compare` gets the texts before and after each change. They are equal for redacted and omitted values.
-fn changes(
-    language: Language,
-    changes: &[AuditChange],
-    mut compare: impl FnMut(&str, &str) -> Markup,
-) -> Markup {
-    let more = changes.len().saturating_sub(CHANGES_MAX);
+fn changes(changes: &[AuditChange], mut compare: impl FnMut(&str, &str) -> Markup) -> Markup {
     html! {
         @for change in changes.iter().take(CHANGES_MAX) {
             p.object { (change.kind) " " (object(change)) }
             (compare(&text(change, &change.before), &text(change, &change.after)))
         }
-        @if more > 0 { p.quiet { (say!(language, "and {more} more changes", "另有 {more} 项变更")) } }
     }
 }
 

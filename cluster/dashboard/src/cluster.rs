@@ -44,7 +44,7 @@ fn member_row(viewer: &Viewer, status: &ClusterStatus, member: &MemberStatus) ->
     let disk = member.disk.unwrap_or_default();
     let number = |value: Option<u64>| value.map_or_else(|| "–".to_owned(), |value| value.to_string());
     html! {
-        tr {
+        tr id=(format!("member-{}", member.id)) {
             td {
                 (member.id) " " (member_link(viewer, &member.api).unwrap_or_else(|| html! { (member.api) }))
                 @if member.id == status.member_id { " " small { (language.of("this page", "本页面")) } }

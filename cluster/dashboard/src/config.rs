@@ -47,7 +47,7 @@ fn row(viewer: &Viewer, entry: &ListedConfig) -> Markup {
     let language = viewer.language;
     let key = [("name", entry.key.as_str())];
 
-    html! { tr {
+    html! { tr id=(format!("key-{}", entry.key)) {
         td.name { code { (entry.key) } }
         td.minor { span.badge { (entry.value_type.to_string()) } }
         td.n.minor { (bytes(entry.bytes)) }

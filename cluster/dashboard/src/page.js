@@ -25,19 +25,29 @@ function showLocalTimes(root) {
   }
 }
 
+// Identifies an element among its siblings. A link never becomes another one, because it may have the focus.
+function keyOf(node) {
+  return node.id || (node.nodeName === 'A' && node.getAttribute('href')) || '';
+}
+
 // Makes the children of `parent` equal to those of `next`. Keeps elements that are still there, and with them the focus, the
 // selection and what was typed.
 function replace(parent, next) {
-  const ids = new Set([...next.children].map(child => child.id));
-  for (const child of [...parent.children]) if (child.id && !ids.has(child.id)) child.remove();
+  const keys = new Set([...next.children].map(keyOf));
+  for (const child of [...parent.children]) if (keyOf(child) && !keys.has(keyOf(child))) child.remove();
   let at = parent.firstChild;
   for (const child of [...next.childNodes]) {
-    const known = child.id && [...parent.children].find(element => element.id === child.id);
+    const key = keyOf(child);
+    let known = key && at;
+    while (known && keyOf(known) !== key) known = known.nextSibling;
     if (known && known !== at) {
+      // An element loses the focus when it moves.
+      const focused = document.activeElement;
       parent.insertBefore(known, at);
+      if (known.contains(focused)) focused.focus({ preventScroll: true });
       at = known;
     }
-    const isSame = at && at.nodeName === child.nodeName && (at.id || '') === (child.id || '');
+    const isSame = at && at.nodeName === child.nodeName && keyOf(at) === key;
     if (!isSame) {
       parent.insertBefore(child, at);
       continue;

@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 
 use kenger_cluster::state::State as Registry;
-use kenger_cluster::state::audit::{AuditRecord, Delta, Value};
+use kenger_cluster::state::audit::{AuditRecord, Delta, Subject, Value};
 use kenger_page::{Search, action_name, finds_undone};
 use kenger_types::audit::AuditPage;
 use kenger_types::{NamespaceName, Revision};
 
 use super::selection::Selection;
 use crate::access::Caller;
-use crate::operations::audit::{self, NamespaceFilter, is_of_key};
+use crate::operations::audit::{self, NamespaceFilter};
 
 const ENTRIES_PER_PAGE: usize = 25;
 
-/// The name of a namespace selects what `kengerctl history` shows for it, and no object with a similar name. Any other text is
-/// searched for. `undone`: the revisions that are undone.
+/// The name of a namespace selects what `kengerctl history` shows for it and the keys that are named after it, but no object with a
+/// similar name. Any other text is searched for. `undone`: the revisions that are undone.
 pub(super) fn entries(
     state: &Registry,
     caller: &Caller,
@@ -32,10 +32,16 @@ pub(super) fn entries(
     let is_wanted = |revision| Some(revision) == number || (wants_undone && undone.contains(&revision));
 
     let filter = |record: &AuditRecord, delta: &Delta| match &namespace {
-        Some(namespace) => namespace.selects(record, delta) || is_of_key(delta, search.text()),
+        Some(namespace) => namespace.selects(record, delta) || is_key_of(delta, search.text()),
         None => record.revision.is_some_and(is_wanted) || mentions(search, record, delta),
     };
     audit::recent(state, caller, &filter, selection.before(), ENTRIES_PER_PAGE)
+}
+
+/// Selects the keys `shop`, `shop.limit`, `shop/limit` and `shop:limit`. `shop-admin.limit` belongs to another service.
+fn is_key_of(delta: &Delta, name: &str) -> bool {
+    let Subject::Config(key) = &delta.target.subject else { return false };
+    key.as_str().strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '/', ':']))
 }
 
 /// Does not look at values, which may be secret.
