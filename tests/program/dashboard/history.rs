@@ -106,3 +106,36 @@ async fn an_entry_that_is_undone_offers_no_undo() {
     dashboard.cluster.json(&format!("undo {}", undo["revision"])).await;
     dashboard.until_count(&button, 1).await;
 }
+
+#[tokio::test]
+async fn the_history_of_a_service_has_the_keys_that_are_named_after_it() {
+    let Some(dashboard) = Dashboard::start().await else { return };
+    dashboard.cluster.json("ns add shop").await;
+    for key in ["shop.limit", "shop/name", "shopping.limit", "shop-admin.limit"] {
+        dashboard.cluster.json(&format!("config set {key} 1")).await;
+    }
+
+    dashboard.open("history?q=shop").await;
+    let shown = dashboard.browser.text("#history").await;
+    let found = ["shop.limit", "shop/name", "shopping", "shop-admin"].map(|key| shown.contains(key));
+    assert_eq!(found, [true, true, false, false], "{shown}");
+}
+
+#[tokio::test]
+async fn a_batch_shows_its_size_in_a_search_and_its_undo_names_all_keys() {
+    let Some(dashboard) = Dashboard::start().await else { return };
+    let keys: Vec<_> = (10..25).map(|number| format!("key-{number}")).collect();
+    let put: Vec<_> = keys.iter().map(|key| json!({"key": key, "value": "a", "value_type": "str"})).collect();
+    dashboard.post(path::CONFIG_BATCH, json!({"put": put})).await;
+
+    for search in ["", "?q=key-12"] {
+        dashboard.open(&format!("history{search}")).await;
+        dashboard.browser.until(".audit summary", "15 changes").await;
+    }
+    let listed = dashboard.cluster.ctl("history --key key-12").await.1;
+    assert!(listed.contains("and 14 more"), "{listed}");
+
+    dashboard.open_dialog("history?q=key-12", "Undo").await;
+    let shown = dashboard.browser.text("dialog").await;
+    assert!(keys.iter().all(|key| shown.contains(key)), "{shown}");
+}

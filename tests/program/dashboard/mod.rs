@@ -1,7 +1,9 @@
 //! Uses the dashboard in Chromium as an operator does in an incident, while a colleague uses `kengerctl`.
 
+mod accounts;
 mod actions;
 mod drafts;
+mod editors;
 mod finding;
 mod history;
 mod layout;
@@ -106,6 +108,19 @@ impl Dashboard {
         nodes.as_array().unwrap().iter().find(|node| node["port"] == port).unwrap().clone()
     }
 
+    /// Starts a gateway for all routes.
+    fn start_gateway(&self) -> Gateway {
+        let ip = free_ip();
+        let registry = self.cluster.api_address(1);
+        let line = format!("gateway --name edge --registry {registry} --http {ip}:8080 --admin {ip}:8081");
+        let mut command = kenger();
+        command.args(line.split_whitespace()).env("KENGER_TOKEN", TOKEN);
+        command.arg("--cache-file").arg(self.cluster.directory().join("gateway.cache"));
+        let process =
+            Process::start("gateway", &mut command, &self.cluster.directory().join("gateway.log"), None);
+        Gateway { process, http: format!("{ip}:8080"), admin: format!("{ip}:8081") }
+    }
+
     /// Starts a gateway for the route `web.test`, with one node of `web` that works and one that fails its checks.
     async fn start_half_failing_service(&self) -> HalfFailing {
         let working = Service::start().await.unwrap();
@@ -115,14 +130,7 @@ impl Dashboard {
         self.register("web", failing.port(), "v1").await;
         self.cluster.json("route set web.test web").await;
 
-        let ip = free_ip();
-        let registry = self.cluster.api_address(1);
-        let line = format!("gateway --name edge --registry {registry} --http {ip}:8080 --admin {ip}:8081");
-        let mut command = kenger();
-        command.args(line.split_whitespace()).env("KENGER_TOKEN", TOKEN);
-        command.arg("--cache-file").arg(self.cluster.directory().join("gateway.cache"));
-        let gateway =
-            Process::start("gateway", &mut command, &self.cluster.directory().join("gateway.log"), None);
+        let Gateway { process: gateway, admin, .. } = self.start_gateway();
 
         // An open dashboard makes the gateway report every two seconds.
         eventually("the gateway reports the failure", async || {
@@ -131,8 +139,14 @@ impl Dashboard {
             nodes[0]["problem"].as_str().is_some_and(|problem| problem.contains("503")) && nodes[1].is_null()
         })
         .await;
-        HalfFailing { working, failing, gateway, admin: format!("{ip}:8081") }
+        HalfFailing { working, failing, gateway, admin }
     }
+}
+
+struct Gateway {
+    process: Process,
+    http: String,
+    admin: String,
 }
 
 struct HalfFailing {

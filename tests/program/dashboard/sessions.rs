@@ -131,3 +131,21 @@ async fn the_cookie_is_secure_behind_tls_and_never_sent_in_plaintext() {
         browser.until("main.narrow", "Enter a token").await;
     }
 }
+
+#[tokio::test]
+async fn a_token_with_a_stray_character_is_invalid() {
+    let Some(dashboard) = Dashboard::start().await else { return };
+    let browser = &dashboard.browser;
+    browser.click(".account button", "Log out").await;
+    browser.until("main.narrow", "Enter a token").await;
+
+    for stray in ['\u{200b}', '”', '\u{1}', 'é'] {
+        browser.value("document.querySelector('output').textContent = ''").await;
+        browser.fill("input[name=token]", &format!("{TOKEN}{stray}")).await;
+        browser.click("main.narrow button", "Log in").await;
+        browser.until("output", "The token is invalid").await;
+    }
+    browser.fill("input[name=token]", &format!(" {TOKEN} ")).await;
+    browser.click("main.narrow button", "Log in").await;
+    browser.until(".account", "Log out").await;
+}

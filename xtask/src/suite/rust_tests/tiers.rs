@@ -100,8 +100,9 @@ const ALL: &[&str] = &[
     "kenger::program gateway::health::a_policy_makes_the_django_check_",
     "kenger::program gateway::health::waits_fail_with_the_remedy_",
     "kenger::program reused_addresses::churn::",
-    // Each starts a browser. CI has those of the dashboard's actions and drafts.
+    // Each starts a browser. CI has those of the dashboard's actions, drafts and editors.
     "kenger::program certificates::dashboard::",
+    "kenger::program dashboard::accounts::",
     "kenger::program dashboard::finding::",
     "kenger::program dashboard::history::",
     "kenger::program dashboard::layout::",
