@@ -5,6 +5,7 @@ use axum::response::Response;
 use kenger_cluster::tls::password;
 use tokio::sync::Semaphore;
 
+use crate::access::Caller;
 use crate::error::HttpError;
 use crate::wire::response;
 
@@ -12,7 +13,8 @@ use crate::wire::response;
 static HASHING: Semaphore = Semaphore::const_new(1);
 
 /// The body is the password as a JSON string. Errors never quote it.
-pub(crate) async fn hash_password(body: Bytes) -> Result<Response, HttpError> {
+pub(crate) async fn hash_password(caller: Caller, body: Bytes) -> Result<Response, HttpError> {
+    caller.check_unscoped()?;
     let text: String =
         serde_json::from_slice(&body).map_err(|_| HttpError::invalid("", "expected a JSON string"))?;
 

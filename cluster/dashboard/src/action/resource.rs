@@ -104,7 +104,7 @@ impl Editor<'_> {
                 label { (language.of("Password", "密码")) input type="password" data-hashed=(PASSWORD_HASH) autocomplete="new-password"; }
             }
             // Without a button, Enter submits no form that has several fields.
-            button type="submit" hidden {}
+            button hidden {}
         }
     }
 
