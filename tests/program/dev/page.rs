@@ -126,7 +126,7 @@ async fn the_page_shows_why_a_release_fails_and_survives_the_loss_of_its_member(
     let service = FailingService::start(&system);
     browser.until("#rollouts", "rolled back to v1").await;
     browser.until("#rollouts", "returned 500").await;
-    browser.until("#rollouts .timeline .current", "50%\nrolled back").await;
+    browser.until("#rollouts .timeline .stopped", "50%\nrolled back").await;
     assert_eq!(browser.errors().await, [""; 0], "nothing violates the policy of the page");
 
     // The gateway passes requests on to the member that it follows, which is the leader.
@@ -174,7 +174,7 @@ async fn every_section_shows_markup_as_text_and_fits_a_phone() {
         .unwrap()
         .error_for_status()
         .unwrap();
-    browser.until("dialog", "no longer possible").await;
+    browser.until("dialog", "Someone has deleted this").await;
     assert_eq!(browser.value("dialog.querySelector('textarea').value").await, "not saved yet");
     browser.press(ESCAPE).await;
     browser.respond(true).await;
