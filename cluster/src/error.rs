@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 use kenger_state::Rejection;
 use kenger_types::MemberId;
-use kenger_types::error::term;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -54,7 +53,9 @@ impl ProposeError {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Error)]
 pub enum ReadError {
     /// No leader is known, or the leader has no quorum.
-    #[error("no leader: {0}; try again, ask another member, or read with {stale}", stale = term::STALE)]
+    #[error(
+        "no leader: {0}; try again, ask another member, or accept stale data (consistency=stale, --stale)"
+    )]
     NoLeader(String),
     /// This member has not applied the leader's index in time.
     #[error("this member did not catch up with the leader within {0} ms; ask another member")]

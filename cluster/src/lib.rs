@@ -5,7 +5,7 @@
 //! signatures.
 //!
 //! Modules import each other in one direction: `webhook` → `member` → `membership`, `lease`, `rollout`, `acme` → `gateways`, `callers`, `health` → `leader` → `raft` → `backup`
-//! → `peer`, `certificates`, `problems` → `trust` → `storage`, `feed` → `codec`, `env` and the single files (configuration, errors, shared types).
+//! → `peer`, `certificates`, `problems` → `review`, `trust` → `storage`, `feed` → `codec`, `env` and the single files (configuration, errors, shared types).
 //!
 //! Data also flows in one direction: `leader` (propose) → `storage` (log) → `raft` (apply) → `lease` and
 //! `feed`. There is one loop: `lease` proposes the expiry and the return of nodes like any other write.
@@ -34,6 +34,7 @@ pub mod problems;
 mod raft;
 mod raft_types;
 pub mod read_pool;
+mod review;
 mod rollout;
 mod secret;
 mod storage;
@@ -54,12 +55,13 @@ pub use error::{
 pub use feed::{FeedEnd, FeedEvent, FeedFilter, FeedItem, FeedStats, RouteSecrets, Subscription};
 pub use gateways::{Condition, Draining, Reader};
 pub use kenger_types::rollout::AUTO_ROLLOUT_AUTHOR;
-pub use leader::Leadership;
+pub use leader::{Leadership, ReviewedOutcome};
 pub use lease::LeaseStats;
 pub use member::{DirectoryLoss, Member, MemberStats, OwnReport};
 pub use membership::Diagnosis;
 pub use outcome::{Committed, HeartbeatOutcome, NodeAges};
 pub use peer::{ClusterOutline, JoinClient, MemberChange};
+pub use review::{Objection, Preview};
 pub use rollout::{Crash, RecentCrashes, RolloutPlan, has_auto_rollouts};
 pub use secret::PeerSecret;
 pub use trust::{AppSettings, GENERATED_SECRET_FILE, Inheritance, PIN_FILE, app_settings, inheritance};

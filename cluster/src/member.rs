@@ -49,6 +49,7 @@ mod incoming_snapshot;
 mod parts;
 mod publisher;
 mod replica;
+mod reviewed;
 mod schema_gate;
 mod service;
 mod start;
@@ -220,18 +221,25 @@ impl Member {
     /// See [`ProposeError`].
     pub fn propose(&self, command: Command, actor: Actor) -> BoxFuture<'_, Result<Committed, ProposeError>> {
         Box::pin(async move {
-            if self.parts().stopping().is_cancelled() {
-                return Err(ProposeError::Stopping);
-            }
-            self.parts().check_schema(&command).await?;
+            self.admit(&command).await?;
             let committed = self.parts().proposer.propose(command, actor).await?;
-
-            // A write that was synced just before the loss may have been applied too late for the backup.
-            if self.0.has_lost_directory.load(Ordering::SeqCst) {
-                return Err(ProposeError::Unknown("the member has lost its data directory".to_owned()));
-            }
-            Ok(committed)
+            self.acknowledge(committed)
         })
+    }
+
+    async fn admit(&self, command: &Command) -> Result<(), ProposeError> {
+        if self.parts().stopping().is_cancelled() {
+            return Err(ProposeError::Stopping);
+        }
+        self.parts().check_schema(command).await
+    }
+
+    /// A write that was synced just before the loss of the directory may have been applied too late for the backup.
+    fn acknowledge(&self, committed: Committed) -> Result<Committed, ProposeError> {
+        if self.0.has_lost_directory.load(Ordering::SeqCst) {
+            return Err(ProposeError::Unknown("the member has lost its data directory".to_owned()));
+        }
+        Ok(committed)
     }
 
     /// Makes sure that a namespace with automatic rollouts gives new versions no requests. `first` is a version that is about to

@@ -50,19 +50,16 @@ async fn assert_needs_yes(cluster: &Cluster, line: &str, content: &str, loss: &s
 async fn a_gap_below_a_restriction_needs_yes_in_either_order() {
     let cluster = Cluster::start(1).await;
     run_all(&cluster, &["route set a.test web", "route set a.test/api api"]).await;
-    run_all(&cluster, &["route set *.d.test/admin web --password-file USERS"]).await;
-    run_all(
-        &cluster,
-        &["route set b.test web --password-file USERS", "route set *.c.test web --allow-from ::1"],
-    )
-    .await;
+    run_all(&cluster, &["route set *.d.test/admin d --password-file USERS"]).await;
+    run_all(&cluster, &["route set b.test b --password-file USERS", "route set *.c.test c --allow-from ::1"])
+        .await;
 
     for (line, loss) in [
         ("route set a.test --password-file USERS", "a.test/api would be served without a password"),
-        ("route set b.test/api api", "b.test/api would be served without a password"),
-        ("route set b.test/hook api --allow-from ::1", "b.test/hook would be served without a password"),
-        ("route set y.d.test web --password-file off", "y.d.test/admin would be served without a password"),
-        ("route set x.c.test web", "x.c.test would be served without an allow list"),
+        ("route set b.test/api b-api", "b.test/api would be served without a password"),
+        ("route set b.test/hook b-api --allow-from ::1", "b.test/hook would be served without a password"),
+        ("route set y.d.test d --password-file off", "y.d.test/admin would be served without a password"),
+        ("route set x.c.test c", "x.c.test would be served without an allow list"),
     ] {
         assert_needs_yes(&cluster, line, "", loss).await;
     }
@@ -87,12 +84,12 @@ async fn other_changes_of_routes_need_no_confirmation() {
         "route set a.test/api/v2 api",
         "route delete a.test/api",
         // Maintenance.
-        "route set b.test/api api",
-        "route set b.test web --maintenance",
-        "route set b.test web --replace",
+        "route set b.test/api b-api",
+        "route set b.test b --maintenance",
+        "route set b.test b --replace",
         // The path keeps a restriction of that kind, or is not served any more.
-        "route set c.test web --allow-from ::1",
-        "route set c.test/admin web --allow-from 192.0.2.1",
+        "route set c.test c --allow-from ::1",
+        "route set c.test/admin c --allow-from 192.0.2.1",
         "route delete c.test/admin",
         "route delete c.test",
     ];
@@ -121,8 +118,10 @@ async fn a_restriction_that_no_flag_turns_off_is_lost_only_with_yes() {
     }
 
     run_all(&cluster, &protect).await;
-    let (code, errors) = run_with(&cluster, "apply FILE --dry-run", &outdated).await;
-    assert!(code == 0 && errors.contains(LOSS), "{code}: {errors}");
+    for (line, expected) in [("apply FILE --dry-run", 73), ("apply FILE --dry-run --yes", 0)] {
+        let (code, errors) = run_with(&cluster, line, &outdated).await;
+        assert!(code == expected && errors.contains(LOSS), "{line}: {code}: {errors}");
+    }
     let revision = cluster.json("route list").await[1]["mod_revision"].take();
     assert_needs_yes(&cluster, &format!("undo {revision}"), "", LOSS).await;
 }

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::access::{Authenticator, RequestLimits};
 use crate::error::HttpError;
+use crate::failing_nodes::FailingNodes;
 use crate::figures::LatestFigures;
 use crate::metrics::{Metrics, WebhookMetrics};
 use crate::registration::RegistrationLimits;
@@ -88,8 +89,9 @@ pub struct Shared {
     pub(crate) latest_figures: LatestFigures,
     pub(crate) renderings: Renderings,
     pub(crate) unsent: Arc<Unsent>,
-    /// Held from the check of a change of routes until it is applied, so that two changes at this member cannot open a path
-    /// together. Changes at different members are not serialized.
+    pub(crate) failing_nodes: FailingNodes,
+    /// Held from the review of a change of routes until it is applied. So a burst waits here and not in the leader's queue, and
+    /// during an upgrade, two changes at this member cannot open a path together.
     pub(crate) route_turn: Mutex<()>,
     /// Before, the state may be empty or far behind. Only tracked for adapters.
     has_been_ready: AtomicBool,
@@ -118,6 +120,7 @@ impl Api {
             latest_figures,
             renderings: Renderings::default(),
             unsent: Unsent::new(UNSENT_MAX_BYTES),
+            failing_nodes: FailingNodes::default(),
             route_turn: Mutex::default(),
             has_been_ready: AtomicBool::new(false),
         }))

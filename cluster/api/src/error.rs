@@ -8,9 +8,10 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use derive_more::Display;
 use kenger_cluster::state::Rejection;
-use kenger_cluster::{MembershipError, ProposeError, ReadError};
-use kenger_types::error::term;
-use kenger_types::reason::{self, Reason};
+use kenger_cluster::{MembershipError, Objection, ProposeError, ReadError};
+use kenger_types::reason::{self, Reason, code};
+use kenger_types::review::{Confirmed, Hazard};
+use kenger_types::route::Restrictions;
 use kenger_types::{ApiError, ErrorCode};
 
 const RETRY_AFTER_SECONDS: &str = "1";
@@ -54,8 +55,7 @@ impl HttpError {
     }
 
     pub(crate) fn missing_token() -> Self {
-        let message = format!("send a token{}", term::TOKEN_HEADERS);
-        Self { extra: MISSING_TOKEN, ..Self::new(ErrorCode::Unauthenticated, message) }
+        Self { extra: MISSING_TOKEN, ..Self::coded(ErrorCode::Unauthenticated, reason::missing_token()) }
     }
 
     pub(crate) fn unknown_token() -> Self {
@@ -129,9 +129,7 @@ impl From<HttpError> for ApiError {
 impl From<Rejection> for HttpError {
     fn from(rejection: Rejection) -> Self {
         let (code, hint) = match &rejection {
-            Rejection::NamespaceNotFound(_) => {
-                (ErrorCode::NamespaceNotFound, &*format!("; {} lists all", term::NAMESPACE_LIST))
-            }
+            Rejection::NamespaceNotFound(_) => (ErrorCode::NamespaceNotFound, ""),
             Rejection::NodeNotFound(_) => {
                 (ErrorCode::NodeNotFound, "; it was deleted, or has not registered yet")
             }
@@ -148,7 +146,45 @@ impl From<Rejection> for HttpError {
             | Rejection::ResourceChanged { .. }
             | Rejection::ConfigChanged { .. } => (ErrorCode::RevisionMismatch, ""),
         };
-        Self::new(code, format!("{rejection}{hint}"))
+        match rejection.reason() {
+            Some(reason) => Self::coded(code, reason),
+            None => Self::new(code, format!("{rejection}{hint}")),
+        }
+    }
+}
+
+impl From<Objection> for HttpError {
+    fn from(objection: Objection) -> Self {
+        match objection {
+            Objection::Invalid(reason) => Self::coded(ErrorCode::InvalidArgument, reason),
+            Objection::Hazards(hazards) => {
+                let mut rejection = Self::coded(ErrorCode::Conflict, describe_unconfirmed(&hazards));
+                rejection.error.hazards = hazards.into();
+                rejection
+            }
+        }
+    }
+}
+
+/// Has the code `opens_paths` if `allow_open` would confirm all hazards.
+fn describe_unconfirmed(hazards: &[Hazard]) -> Reason {
+    let paths = |code: &str| {
+        let hazard = hazards.iter().find(|hazard| hazard.reason.code() == code)?;
+        Some(hazard.reason.argument("paths")?.text())
+    };
+    if let (2, Some(passwords), Some(networks)) =
+        (hazards.len(), paths(code::loses_password), paths(code::loses_allow_list))
+    {
+        return reason::opens_paths(reason::loses_both_restrictions(passwords, networks));
+    }
+
+    let mut openings = Confirmed::default();
+    openings.allow_open(Restrictions::ALL);
+    let all = hazards.iter().map(|hazard| hazard.reason.clone()).reduce(reason::both);
+    let all = all.unwrap_or_else(|| reason::verbatim(""));
+    match hazards.iter().all(|hazard| openings.covers(hazard)) {
+        true => reason::opens_paths(all),
+        false => reason::unconfirmed(all),
     }
 }
 

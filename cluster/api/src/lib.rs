@@ -16,6 +16,7 @@ mod api;
 mod dashboard;
 mod endpoint;
 mod error;
+mod failing_nodes;
 mod figures;
 mod fold;
 mod handlers;

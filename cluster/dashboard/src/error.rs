@@ -1,5 +1,6 @@
-//! Headlines for the errors of the API, whose messages are in English only.
+//! Headlines for the errors of the API, whose messages are in English unless they have a code.
 
+use kenger_types::reason::code;
 use kenger_types::{ApiError, ErrorCode};
 use maud::{Markup, html};
 use serde_json::{Map, Value, json};
@@ -29,8 +30,12 @@ const CHINESE: &[(ErrorCode, &str)] = &[
     (ErrorCode::NotImplemented, "不支持此功能。"),
 ];
 
-/// Shows an error. English needs no headline.
+/// Shows an error. English needs no headline, nor does a message that the catalog translates.
 pub(crate) fn describe(language: Language, error: &ApiError) -> Markup {
+    if let Some(reason) = error.coded_message.as_ref().filter(|reason| reason.code() != code::verbatim) {
+        return html! { (language.reason(reason)) };
+    }
+
     let found = CHINESE.iter().find(|(code, _)| *code == error.error);
     match found.filter(|_| language == Language::Chinese) {
         Some((_, headline)) => html! { (headline) " " small lang="en" { (error.message) } },

@@ -71,6 +71,11 @@ impl NodeReports {
         self.doubts.get(&id).unwrap_or(if is_checked { &Health::Passing } else { &Health::Unknown })
     }
 
+    /// Returns the nodes that some gateway finds unfit.
+    pub fn failing(&self) -> impl Iterator<Item = NodeId> {
+        self.doubts.iter().filter(|(_, health)| matches!(health, Health::Failing { .. })).map(|(id, _)| *id)
+    }
+
     /// Returns the number of a node's requests in flight; `None` if it is unknown.
     pub fn in_flight(&self, id: NodeId) -> Option<u64> {
         self.in_flight.get(&id).copied().or(self.has_all_in_flight.then_some(0))

@@ -45,7 +45,7 @@ mod traffic;
 pub mod view;
 
 pub use action::{
-    Fields, NamespaceDetails, Preview, UndoEffects, config_action, namespace_action, resource_action,
+    Draft, Fields, NamespaceDetails, Preview, config_action, namespace_action, policy_action, route_action,
     undo_action,
 };
 pub use audit::{action_name, finds_undone};

@@ -347,9 +347,9 @@ mod tests {
         assert!(html.contains("Direct callers reported 7 of them."), "{html}");
 
         let fields = [("do".to_owned(), "accept".to_owned())].into();
-        let details = crate::NamespaceDetails::example(Vec::new());
+        let details = crate::NamespaceDetails::default();
         let preview = crate::namespace_action(&viewer, &figures, &service, &details, &fields);
-        let html = preview.unwrap().part.html.replace("&quot;", "'");
+        let html = preview.unwrap().preview(&viewer, &fields, Ok(None)).part.html.replace("&quot;", "'");
         assert!(html.contains("{'ns':'web','paths':['GET /&lt;old&gt;'],'rollout':5}"), "{html}");
     }
 

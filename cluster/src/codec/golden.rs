@@ -35,7 +35,7 @@ use super::{Kind, decode, decode_stream, encode, schema_of, write_stream};
 use crate::raft_types::{MemberNode, TypeConfig};
 
 /// The schemas of all releases, with the CRC32C of their files.
-const RELEASED: [(Schema, u32); 8] = [
+const RELEASED: [(Schema, u32); 9] = [
     (Schema::V1, 0x47f3_104e),
     (Schema::V2, 0x3cc2_f9f1),
     (Schema::V3, 0xce98_a65f),
@@ -44,6 +44,7 @@ const RELEASED: [(Schema, u32); 8] = [
     (Schema::V6, 0x942b_2df9),
     (Schema::V7, 0x6498_2515),
     (Schema::V8, 0x904d_d251),
+    (Schema::V9, 0x3240_e35d),
 ];
 
 /// Returns the schema that is not released yet, if there is one.
@@ -444,6 +445,7 @@ fn stored() -> Vec<Sample> {
         snapshot_body(Schema::V8),
         Sample::new("entry_start_rollback", Kind::LogEntry, &entry(start_rollback())),
         snapshot_body(Schema::V9),
+        snapshot_body(Schema::V10),
     ]);
     samples
 }

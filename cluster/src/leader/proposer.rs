@@ -41,8 +41,10 @@ const HOP_ALLOWANCE: Duration = Duration::from_millis(500);
 /// Proposes commands, and counts them.
 pub(crate) struct Proposer {
     groups: GroupCommit<Write>,
-    leader: LeaderCall,
-    first_write: FirstWrite,
+    pub(super) leader: LeaderCall,
+    pub(super) first_write: FirstWrite,
+    /// Has one permit, see [`super::reviewed`].
+    pub(super) review_turns: Arc<Semaphore>,
     places: Arc<Semaphore>,
     lease_places: Arc<Semaphore>,
     unknown_total: AtomicU64,
@@ -54,6 +56,7 @@ impl Proposer {
             groups: GroupCommit::start(move |group| submit(raft.clone(), group)),
             leader,
             first_write,
+            review_turns: Arc::new(Semaphore::new(1)),
             places: Arc::new(Semaphore::new(PROPOSALS_IN_FLIGHT_MAX)),
             lease_places: Arc::new(Semaphore::new(LEASE_PROPOSALS_IN_FLIGHT_MAX)),
             unknown_total: AtomicU64::new(0),
@@ -68,7 +71,13 @@ impl Proposer {
             async move {
                 match leader {
                     Leader::This => self.propose_as(actor, command, None).await,
-                    Leader::Other(address) => self.forward(&address, command, actor).await,
+                    Leader::Other(address) => {
+                        let answer = |response| match response {
+                            Response::Proposed(outcome) => Ok(outcome),
+                            other => Err(other),
+                        };
+                        self.forward(&address, &Request::Propose(command, actor), answer).await
+                    }
                 }
             }
         };
@@ -114,6 +123,17 @@ impl Proposer {
         command: Command,
         term: Option<LeadTerm>,
     ) -> Result<Committed, ProposeError> {
+        let place = self.admit(&command, term).await?;
+        let proposal = Proposal::new(self.leader.env.unix_ms(), command).by(actor);
+        self.append(proposal, term, (place, None)).await
+    }
+
+    /// Takes a permit for a command, and waits until the cluster accepts writes.
+    pub(super) async fn admit(
+        &self,
+        command: &Command,
+        term: Option<LeadTerm>,
+    ) -> Result<OwnedSemaphorePermit, ProposeError> {
         // Checked first, because `drained` takes all places of a member that stops.
         if term.is_none() && self.leader.stopping.is_cancelled() {
             return Err(ProposeError::Stopping);
@@ -129,21 +149,29 @@ impl Proposer {
         if term.is_none() {
             self.first_write.wait().await;
         }
-        let proposal = Proposal::new(self.leader.env.unix_ms(), command).by(actor);
-        self.append(proposal, term, place).await.inspect_err(|error| self.count(error))
+        Ok(place)
     }
 
-    async fn append(
+    pub(super) async fn append(
         &self,
         proposal: Proposal,
         term: Option<LeadTerm>,
-        place: OwnedSemaphorePermit,
+        permits: Permits,
+    ) -> Result<Committed, ProposeError> {
+        self.commit(proposal, term, permits).await.inspect_err(|error| self.count(error))
+    }
+
+    async fn commit(
+        &self,
+        proposal: Proposal,
+        term: Option<LeadTerm>,
+        permits: Permits,
     ) -> Result<Committed, ProposeError> {
         let guess = mutant::is(Mutant::AcknowledgeBeforeCommit)
             .then(|| State::clone(&self.first_write.state()).apply(&proposal));
         let (responder, answer) = ProgressResponder::complete_only();
         let _in_flight = self.groups.push(Write { proposal, term, responder });
-        let mut pending = PendingWrite { answer: Some(answer), place: Some(place) };
+        let mut pending = PendingWrite { answer: Some(answer), permits: Some(permits) };
         if let Some(Applied { revision, result, .. }) = guess {
             return Ok(Committed { revision, output: result? });
         }
@@ -166,24 +194,20 @@ impl Proposer {
         }
     }
 
-    async fn forward(
+    /// `answer` is that of [`LeaderCall::ask`].
+    pub(super) async fn forward<T>(
         &self,
         leader: &PeerAddress,
-        command: Command,
-        actor: Actor,
-    ) -> Result<Committed, ProposeError> {
+        request: &Request,
+        answer: impl FnOnce(Response) -> Result<Result<T, ProposeError>, Response>,
+    ) -> Result<T, ProposeError> {
         let Ok(_place) = Arc::clone(&self.places).try_acquire_owned() else {
             let is_stopping = self.leader.stopping.is_cancelled();
             let too_many = ProposeError::TooMany(PROPOSALS_IN_FLIGHT_MAX);
             return Err(if is_stopping { ProposeError::Stopping } else { too_many });
         };
         let limit = self.leader.timing.commit_timeout + HOP_ALLOWANCE;
-        let answer = |response| match response {
-            Response::Proposed(outcome) => Ok(outcome),
-            other => Err(other),
-        };
-        let request = Request::Propose(command, actor);
-        let answered = self.leader.ask(leader, Purpose::Client, &request, limit, answer).await;
+        let answered = self.leader.ask(leader, Purpose::Client, request, limit, answer).await;
         answered.inspect_err(|error| self.count(error))
     }
 
@@ -259,11 +283,14 @@ fn outcome(result: ClientWriteResult<TypeConfig>) -> Result<Committed, ProposeEr
     })
 }
 
-/// A write that Raft has. It keeps its place until Raft answers, even if the caller has given up. Otherwise a
+/// The permit of a write, and the turn of a reviewed one.
+type Permits = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
+
+/// A write that Raft has. It keeps its permits until Raft answers, even if the caller has given up. Otherwise a
 /// leader without a quorum would collect writes without a bound.
 struct PendingWrite {
     answer: Option<oneshot::Receiver<ClientWriteResult<TypeConfig>>>,
-    place: Option<OwnedSemaphorePermit>,
+    permits: Option<Permits>,
 }
 
 impl PendingWrite {
@@ -277,12 +304,12 @@ impl PendingWrite {
 
 impl Drop for PendingWrite {
     fn drop(&mut self) {
-        if let (Some(answer), Some(place), Ok(runtime)) =
-            (self.answer.take(), self.place.take(), tokio::runtime::Handle::try_current())
+        if let (Some(answer), Some(permits), Ok(runtime)) =
+            (self.answer.take(), self.permits.take(), tokio::runtime::Handle::try_current())
         {
             runtime.spawn(async move {
                 let _ = answer.await;
-                drop(place);
+                drop(permits);
             });
         }
     }

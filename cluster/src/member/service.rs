@@ -70,6 +70,10 @@ impl Service for PeerSession {
                 parts.replica.peers.forwarded_at().insert(from, parts.leader.env.now());
                 Response::Proposed(parts.proposer.propose_forwarded(actor, command).await)
             }),
+            Request::Review(command, actor, confirmed) => answer(async move {
+                parts.replica.peers.forwarded_at().insert(from, parts.leader.env.now());
+                Response::Reviewed(parts.proposer.review_here(command, actor, &confirmed).await)
+            }),
             Request::ReadIndex => {
                 answer(async move { Response::ReadIndex(parts.reader.index_as_leader().await) })
             }

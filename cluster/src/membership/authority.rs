@@ -10,7 +10,6 @@ use std::time::Duration;
 use kenger_state::{Actor, Command, State};
 use kenger_tls::Authority;
 use kenger_types::MemberId;
-use kenger_types::error::term;
 use kenger_types::log::THROTTLED;
 use kenger_types::trust::Pin;
 use tokio::time::{sleep, timeout};
@@ -82,9 +81,8 @@ impl AuthorityKeeper {
             && let Some((id, _)) = reports.iter().find(|(_, report)| report.is_none())
         {
             return Err(rejected(format!(
-                "member {id} does not respond, and may have the secret that unseals the CA; start it, {} to discard \
-                 the CA",
-                term::FORCE
+                "member {id} does not respond, and may have the secret that unseals the CA; start it, or use \
+                 `force` (--force) to discard the CA"
             )));
         }
 

@@ -18,7 +18,8 @@ use crate::leader::{FirstWrite, LeadTerm, Proposer};
 use crate::peer::{MemberReport, release_numbers};
 
 /// The first release (major, minor) that understands a schema, from the floor on.
-const RELEASES: [(Schema, (u64, u64)); 2] = [(Schema::V8, (0, 8)), (Schema::V9, (0, 13))];
+const RELEASES: [(Schema, (u64, u64)); 3] =
+    [(Schema::V8, (0, 8)), (Schema::V9, (0, 13)), (Schema::V10, (0, 14))];
 
 /// Interval between checks of the members' releases. A write that needs the next schema waits longer than this.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -109,7 +110,8 @@ mod tests {
             ("0.7.0", None),
             ("0.10.0-rc.1", Some(Schema::V8)),
             ("0.12.1", Some(Schema::V8)),
-            ("1.0.0", Some(Schema::V9)),
+            ("0.13.0", Some(Schema::V9)),
+            ("1.0.0", Some(Schema::V10)),
             ("unknown", None),
         ] {
             assert_eq!(understood_by(release), schema, "{release}");

@@ -8,6 +8,8 @@ use kenger_state::{
     Actor, Command, NamespaceKey, Output, Proposal, Rejection, ResourceRecord, Schema, State,
 };
 use kenger_types::cluster::{DiskStatus, MemberProgress, MemberRole, MemberStep, StateDigest};
+use kenger_types::reason;
+use kenger_types::review::{Confirmed, Hazard};
 use kenger_types::{ClusterId, Incarnation, MemberId, NodeId, NodeStatus, Revision};
 use openraft::raft::{
     self, AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderRequest, VoteResponse,
@@ -25,6 +27,7 @@ use crate::config::StaticMember;
 use crate::error::{MembershipError, ProposeError, ReadError};
 use crate::outcome::{Committed, HeartbeatOutcome, NodeAges};
 use crate::raft_types::{LogId, TypeConfig, Vote};
+use crate::review::Objection;
 use crate::trust::{SealState, TrustReport};
 
 pub(crate) fn samples() -> Vec<Sample> {
@@ -81,6 +84,7 @@ fn requests() -> Vec<Request> {
         Request::Sync(Bytes::from_static(b"padding")),
         Request::NodeAges(vec![NodeId(12)]),
         Request::Callers(Bytes::from_static(b"{\"sightings\":{}}")),
+        Request::Review(deregister(), Actor::Leader, Confirmed::all()),
     ]
 }
 
@@ -175,6 +179,10 @@ fn responses() -> Vec<Response> {
             registered: None,
         }])),
         Response::Callers(Ok(Bytes::from_static(b"{}"))),
+        Response::Reviewed(Ok(Ok(Committed {
+            revision: Revision(300),
+            output: Output::Upgraded(Schema::V2),
+        }))),
     ]
 }
 
@@ -211,14 +219,14 @@ fn outcomes() -> Vec<(String, Response)> {
         Rejection::ConfigNotFound("with id 12".to_owned()),
         Rejection::ConfigExists("shop.limits".to_owned()),
         Rejection::ConfigFull("10000 entries".to_owned()),
-        Rejection::Rollout("it has a rollout already".to_owned()),
+        Rejection::Rollout("it has a rollout already".to_owned().into()),
         Rejection::ResourceChanged {
             key: resource.key.clone(),
             current: Revision(0),
             expected: Revision(300),
         },
         Rejection::Resource("why".to_owned()),
-        Rejection::Undo { revision: Revision(300), reason: "why".to_owned() },
+        Rejection::Undo { revision: Revision(300), reason: "why".to_owned().into() },
         Rejection::StaticNode("db/192.0.2.7:5432".to_owned()),
         Rejection::ConfigChanged { key: "db.user".to_owned(), current: Revision(0), expected: Revision(300) },
         Rejection::ConfigBatchTooLarge(5 << 20),
@@ -247,6 +255,9 @@ fn outcomes() -> Vec<(String, Response)> {
     ];
     // `Pending` is never sent.
     assert_complete::<MembershipError>(memberships.len() + 1);
+    let hazard = Hazard::new(reason::loses_password("a.test"), &["a.test"], reason::verbatim("how"));
+    let objections = [Objection::Invalid(reason::verbatim("why")), Objection::Hazards(vec![hazard])];
+    assert_complete::<Objection>(objections.len());
     let memberships = memberships.into_iter().map(Err);
     let outputs = outputs.into_iter().map(|output| Ok(Committed { revision: Revision(300), output }));
     let rejections = rejections.into_iter().map(|it| Err(ProposeError::Rejected(it)));
@@ -265,6 +276,7 @@ fn outcomes() -> Vec<(String, Response)> {
         named("propose error", errors.into_iter().map(|it| Response::Proposed(Err(it))).collect()),
         named("read error", reads.into_iter().map(|it| Response::ReadIndex(Err(it))).collect()),
         named("membership error", memberships.map(Response::MembersChanged).collect()),
+        named("objection", objections.map(|it| Response::Reviewed(Ok(Err(it)))).into()),
     ]
     .into_iter()
     .flatten()

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use kenger_state::{Actor, Command, Schema, since};
 use kenger_types::api::NodeAddress;
 use kenger_types::cluster::{DiskStatus, MemberProgress, MemberRole, StateDigest};
+use kenger_types::review::Confirmed;
 use kenger_types::{ClusterId, Incarnation, MemberId, NamespaceName, NodeId, Revision};
 use openraft::alias::{SnapshotMetaOf, VoteOf};
 use openraft::raft::{
@@ -21,6 +22,7 @@ use crate::config::StaticMember;
 use crate::error::{MembershipError, ProposeError, ReadError};
 use crate::outcome::{Committed, HeartbeatOutcome, NodeAges};
 use crate::raft_types::TypeConfig;
+use crate::review::Objection;
 use crate::storage::Position;
 use crate::trust::TrustReport;
 
@@ -81,6 +83,8 @@ pub(crate) enum Request {
     NodeAges(Vec<NodeId>),
     /// A message about direct callers, see [`crate::callers`].
     Callers(Bytes),
+    /// As [`Request::Propose`], unless the leader's [review](crate::review) objects.
+    Review(Command, Actor, Confirmed),
 }
 
 /// The state of a member differs from that of others after a log entry.
@@ -119,6 +123,7 @@ impl Request {
             Request::Sync(_) => "sync",
             Request::NodeAges(_) => "node ages",
             Request::Callers(_) => "callers",
+            Request::Review(..) => "review",
         }
     }
 
@@ -137,6 +142,7 @@ impl Request {
             | Request::Sync(_)
             | Request::NodeAges(_) => Schema::V7,
             Request::Callers(_) => Schema::V9,
+            Request::Review(..) => Schema::V10,
             _ => Schema::V1,
         }
     }
@@ -161,6 +167,7 @@ impl Request {
                 matches!(purpose, Purpose::Snapshot)
             }
             Request::Propose(..)
+            | Request::Review(..)
             | Request::ReadIndex
             | Request::Status
             | Request::Position(..)
@@ -229,6 +236,8 @@ pub(crate) enum Response {
     NodeAges(Result<Vec<NodeAges>, ReadError>),
     /// To [`Request::Callers`].
     Callers(Result<Bytes, ReadError>),
+    /// To [`Request::Review`].
+    Reviewed(Result<Result<Committed, Objection>, ProposeError>),
 }
 
 impl Response {
@@ -245,6 +254,7 @@ impl Response {
             | Response::Rehearsed(_)
             | Response::NodeAges(_) => Schema::V7,
             Response::Callers(_) => Schema::V9,
+            Response::Reviewed(_) => Schema::V10,
             _ => Schema::V1,
         }
     }
@@ -274,6 +284,7 @@ impl Response {
             Response::Rehearsed(_) => "rehearsed",
             Response::NodeAges(_) => "node ages",
             Response::Callers(_) => "callers",
+            Response::Reviewed(_) => "reviewed",
         }
     }
 }

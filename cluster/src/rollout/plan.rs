@@ -7,7 +7,7 @@ use kenger_types::policy::Policy;
 use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::Replacement;
 use kenger_types::rollout_options::RolloutOptions;
-use kenger_types::{Invalid, NamespaceName, Share, rollout_plan, traffic};
+use kenger_types::{NamespaceName, Share, rollout_plan, traffic};
 
 use super::hold::has_auto_rollouts;
 use crate::callers::Callers;
@@ -26,13 +26,13 @@ pub struct RolloutPlan<'a> {
 impl<'a> RolloutPlan<'a> {
     /// # Errors
     /// The policies disagree, a version is mistyped, or the options are too many.
-    pub fn new(state: &'a State, mut request: RolloutRequest) -> Result<Self, Invalid> {
+    pub fn new(state: &'a State, mut request: RolloutRequest) -> Result<Self, Reason> {
         let policy =
             |ns: &NamespaceName| state.resource::<Policy>(ns.as_str()).map(|it| it.value).unwrap_or_default();
         let own = policy(&request.ns).rollout;
         let names_checks = request.checks.is_some() || own.checks.is_some() || own.replay.is_some();
-        request.apply_defaults(|ns| policy(ns).rollout_defaults())?;
-        request.options().validate()?;
+        request.apply_defaults(|ns| policy(ns).rollout_defaults()).map_err(reason::verbatim)?;
+        request.options().validate().map_err(reason::verbatim)?;
         let has_texts = [&request.require_text, &request.forbid_text]
             .into_iter()
             .flatten()

@@ -55,6 +55,8 @@ enum Obstacle {
     Unhealthy,
     #[error("{0}")]
     NoEvidence(Reason),
+    #[error("{0}")]
+    Unplanned(Reason),
     #[error(transparent)]
     Invalid(#[from] Invalid),
     #[error(transparent)]
@@ -219,7 +221,7 @@ impl Turn<'_> {
         request.from = Some(from.clone());
         request.if_revision = Some(self.namespace.mod_revision);
 
-        let plan = RolloutPlan::new(self.state, request)?;
+        let plan = RolloutPlan::new(self.state, request).map_err(Obstacle::Unplanned)?;
         let gateways = if plan.needs_gateways() { self.gateways().await? } else { Vec::new() };
         if !is_traffic_known(&gateways, ns) {
             return Err(Obstacle::UnknownTraffic);

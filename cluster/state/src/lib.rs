@@ -28,7 +28,7 @@ pub use command::{
     SeenRollout,
 };
 pub use config_write::ConfigWrite;
-pub use outcome::{Applied, ConfigEffect, LeaseEffect, Output, Rejection};
+pub use outcome::{Applied, ConfigEffect, Explanation, LeaseEffect, Output, Rejection};
 pub use record::{AddressClaim, ConfigRecord, NamespaceRecord, NodeRecord};
 pub use resource::{ResourceEffect, ResourceRecord, ResourceWrite, Typed};
 pub use schema::Schema;

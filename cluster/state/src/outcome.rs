@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use derive_more::Display;
 use kenger_types::config::ConfigChange;
 use kenger_types::feed::Change;
 use kenger_types::limits::CONFIG_BATCH_MAX_BYTES;
+use kenger_types::reason::{self, Reason};
 use kenger_types::resource::ResourceKey;
 use kenger_types::{ClusterId, ConfigKey, NamespaceName, NodeId, Revision, TtlSeconds};
 use serde::{Deserialize, Serialize};
@@ -133,7 +135,7 @@ pub enum Rejection {
     ConfigFull(#[serde(with = "crate::since::v2")] String),
     /// The state of a rollout does not allow the request.
     #[error("{0}")]
-    Rollout(#[serde(with = "crate::since::v3")] String),
+    Rollout(#[serde(with = "crate::since::v3")] Explanation),
     #[error(
         "{key} has changed: if_revision is {expected}, but mod_revision is {current}; read it and try again"
     )]
@@ -152,7 +154,7 @@ pub enum Rejection {
     Undo {
         revision: Revision,
         #[serde(with = "crate::since::v4")]
-        reason: String,
+        reason: Explanation,
     },
     #[error("{0} is a static node; only a token with the role admin may replace, drain or remove it")]
     StaticNode(#[serde(with = "crate::since::v4")] String),
@@ -170,6 +172,40 @@ pub enum Rejection {
         "with the values that it replaces, a batch must have at most {CONFIG_BATCH_MAX_BYTES} bytes, not {0}; split it"
     )]
     ConfigBatchTooLarge(#[serde(with = "crate::since::v9")] u64),
+}
+
+impl Rejection {
+    /// Returns the message with its code, if it has one.
+    pub fn reason(&self) -> Option<Reason> {
+        match self {
+            Self::Rollout(explanation) => explanation.coded.as_deref().cloned(),
+            Self::Undo { revision, reason } => {
+                Some(reason::cannot_undo(revision.0, reason.coded.as_deref()?.clone()))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The text of a rejection. Its code is not sent to other members, which find most rejections in their own preview.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[display("{text}")]
+pub struct Explanation {
+    text: String,
+    #[serde(skip)]
+    coded: Option<Box<Reason>>,
+}
+
+impl From<Reason> for Explanation {
+    fn from(reason: Reason) -> Self {
+        Self { text: reason.to_string(), coded: Some(Box::new(reason)) }
+    }
+}
+
+impl From<String> for Explanation {
+    fn from(text: String) -> Self {
+        Self { text, coded: None }
+    }
 }
 
 fn namespace(key: &NamespaceKey) -> String {

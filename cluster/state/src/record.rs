@@ -102,13 +102,17 @@ impl NamespaceRecord {
 
     /// Returns whether a version has no share, and was the new one of its latest rollout, which was rolled back or aborted.
     pub fn rejects(&self, version: &str) -> bool {
+        self.failure_of(version).is_some()
+            && self.split.as_ref().is_some_and(|split| split.shares.of(version) == Share::NONE)
+    }
+
+    /// Returns how the latest rollout with a version has ended, if it was the new one, and was rolled back or aborted.
+    pub fn failure_of(&self, version: &str) -> Option<RolloutState> {
         let mut rollouts = self.rollouts.iter().rev();
-        let latest = rollouts.find(|rollout| [rollout.from.as_str(), rollout.to.as_str()].contains(&version));
-        let has_failed = latest.is_some_and(|rollout| {
-            rollout.to.as_str() == version
-                && matches!(rollout.state, RolloutState::RolledBack | RolloutState::Aborted)
-        });
-        has_failed && self.split.as_ref().is_some_and(|split| split.shares.of(version) == Share::NONE)
+        let latest =
+            rollouts.find(|rollout| [rollout.from.as_str(), rollout.to.as_str()].contains(&version))?;
+        let has_failed = matches!(latest.state, RolloutState::RolledBack | RolloutState::Aborted);
+        (has_failed && latest.to.as_str() == version).then_some(latest.state)
     }
 }
 

@@ -30,11 +30,13 @@ pub enum Schema {
     V8,
     /// Release 0.13: one command changes several configuration entries.
     V9,
+    /// Release 0.14: the leader reviews a change together with its write.
+    V10,
 }
 
 impl Schema {
     /// The newest schema that this release knows.
-    pub const NEWEST: Self = Self::V9;
+    pub const NEWEST: Self = Self::V10;
 
     /// The oldest schema at which a cluster accepts writes. Every member understands it, so a leader raises an older state
     /// to it without asking. Older rules only replay stored entries.
@@ -52,6 +54,7 @@ impl Schema {
             Schema::V7 => 7,
             Schema::V8 => 8,
             Schema::V9 => 9,
+            Schema::V10 => 10,
         }
     }
 
@@ -67,6 +70,7 @@ impl Schema {
             7 => Some(Schema::V7),
             8 => Some(Schema::V8),
             9 => Some(Schema::V9),
+            10 => Some(Schema::V10),
             _ => None,
         }
     }
@@ -84,6 +88,7 @@ impl fmt::Display for Schema {
             Schema::V7 => "v7",
             Schema::V8 => "v8",
             Schema::V9 => "v9",
+            Schema::V10 => "v10",
         })
     }
 }

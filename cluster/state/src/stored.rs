@@ -38,7 +38,8 @@ impl Serialize for State {
             | Schema::V6
             | Schema::V7
             | Schema::V8
-            | Schema::V9 => {
+            | Schema::V9
+            | Schema::V10 => {
                 let mut fields = serializer.serialize_struct("StoredStateV2", 11)?;
                 fields.serialize_field("registered", &Registered(self))?;
                 fields.serialize_field("age_ms", &self.age.ms)?;
@@ -263,7 +264,8 @@ impl<'de> Deserialize<'de> for State {
             | Schema::V6
             | Schema::V7
             | Schema::V8
-            | Schema::V9) => reader.read_v2(schema, StoredStateV2::deserialize(deserializer)?),
+            | Schema::V9
+            | Schema::V10) => reader.read_v2(schema, StoredStateV2::deserialize(deserializer)?),
         };
         read.map_err(D::Error::custom)?;
         Ok(reader.state)

@@ -80,7 +80,7 @@ pub(super) async fn pause_for_others(
             return Ok(true);
         }
         None if registry.is_paused_for_machines(&rollout).await? => {
-            registry.client.resume_rollout(&RolloutSelect { ns: namespace.clone(), full: false }).await?;
+            registry.client.resume_rollout(&RolloutSelect::new(namespace.clone(), None)).await?;
         }
         None if rollout.state == RolloutState::Paused => {
             say(&format!(

@@ -77,7 +77,7 @@ impl Registry {
     /// Leaves an operator's pause as it is.
     pub(super) async fn pause_for_machines(&self) -> Result<()> {
         if self.active_rollout().await?.is_some_and(|active| active.state != RolloutState::Paused) {
-            let select = RolloutSelect { ns: self.namespace.clone(), full: false };
+            let select = RolloutSelect::new(self.namespace.clone(), None);
             self.client.with_reason(&AWAIT_MACHINES.parse()?).pause_rollout(&select).await?;
         }
         Ok(())
@@ -432,7 +432,7 @@ impl Registry {
     }
 
     pub(crate) async fn abort(&self) -> Result<()> {
-        self.client.abort_rollout(&RolloutSelect { ns: self.namespace.clone(), full: false }).await?;
+        self.client.abort_rollout(&RolloutSelect::new(self.namespace.clone(), None)).await?;
         Ok(())
     }
 

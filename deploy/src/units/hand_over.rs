@@ -71,5 +71,5 @@ async fn resume(release: &Release, registry: &Registry) -> Result<()> {
 }
 
 fn select(registry: &Registry) -> RolloutSelect {
-    RolloutSelect { ns: registry.namespace.clone(), full: false }
+    RolloutSelect::new(registry.namespace.clone(), None)
 }

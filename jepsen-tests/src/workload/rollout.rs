@@ -244,7 +244,7 @@ async fn wait_for_end(number: u32, clients: &Clients, rng: &mut fastrand::Rng) -
             return rollout.to == name(number) && rollout.state == RolloutState::Done;
         }
         if began.elapsed() > PATIENCE {
-            let body = RolloutSelect { ns: namespace(), full: false };
+            let body = RolloutSelect::new(namespace(), None);
             let api = &clients.apis[rng.usize(..clients.apis.len())];
             let _: Response<serde_json::Value> = api.try_post(path::ROLLOUT_ABORT, &body).await;
         }

@@ -32,6 +32,10 @@ pub(crate) fn confirm(fact: &str, action: &str, yes: bool) -> Result<(), Command
     match ask(&format!("{fact}; {action}? [y/N] "))? {
         Some(true) => Ok(()),
         Some(false) => Err(CommandError::Declined),
-        None => Err(CommandError::Usage(format!("{fact}; use --yes to {action}"))),
+        None => Err(require_yes(fact, action)),
     }
+}
+
+pub(crate) fn require_yes(fact: &str, action: &str) -> CommandError {
+    CommandError::Usage(format!("{fact}; use --yes to {action}"))
 }

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use kenger_sdk::Error;
 use kenger_types::ErrorCode;
-use kenger_types::error::term;
-use kenger_types::reason::legacy;
+use kenger_types::reason::code;
+use kenger_types::review::Hazard;
 
 /// Exit codes. They follow BSD's `sysexits` where possible. Scripts rely on them, so they never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +33,7 @@ Exit codes:
   65  the registry rejected a value
   66  the namespace, node or configuration entry does not exist
   69  no member responded, or there is no leader; nothing was done, try again
-  73  the name is taken, --if-revision does not match, or the cluster cannot do it now
+  73  the name is taken, --if-revision does not match, a hazard needs --yes, or the cluster cannot do it now
   75  the request may have been carried out, or --wait did not hear from every gateway; check first
   76  the new version of a rollout was rolled back or aborted
   77  the token is missing or wrong, or does not allow this; or no member could be verified by TLS";
@@ -46,7 +46,7 @@ impl From<Exit> for ExitCode {
 
 const ENDPOINTS_HINT: &str = "--endpoints, KENGER_ENDPOINTS or the context must name the API addresses of the members (port 5000 by default)";
 
-const GATEWAY_HINT: &str = "this is the admin port of a gateway, which forwards only a part of the registry's API; name a member with --endpoints (port 5000 by default)";
+const PATH_HINT: &str = "this is a member of an earlier release, or the admin port of a gateway, which forwards only a part of the registry's API; name another member with --endpoints (port 5000 by default)";
 
 /// The error of a command.
 #[derive(Debug)]
@@ -70,12 +70,16 @@ pub enum CommandError {
     RolloutFailed(String),
     /// Any other error.
     Other(String),
+    /// The change has these hazards, and nobody could be asked.
+    Hazards(Vec<Hazard>),
     /// The user answered a question with no.
     Declined,
     /// Reading or writing failed.
     Io(io::Error),
     /// The reader of the output has closed it, as in `kengerctl … | head`. Not a failure.
     OutputClosed,
+    /// A dry run has shown its result, and the rest of the command is left out. Not a failure.
+    DryRun,
 }
 
 impl CommandError {
@@ -90,12 +94,12 @@ impl CommandError {
             CommandError::Usage(_) => Exit::Usage,
             CommandError::NotFound(_) => Exit::NotFound,
             CommandError::Denied(_) => Exit::Permission,
-            CommandError::Conflict(_) => Exit::Conflict,
+            CommandError::Conflict(_) | CommandError::Hazards(_) => Exit::Conflict,
             CommandError::Unavailable(_) => Exit::Unavailable,
             CommandError::Unconfirmed(_) => Exit::Unknown,
             CommandError::RolloutFailed(_) => Exit::RolloutFailed,
             CommandError::Other(_) | CommandError::Declined | CommandError::Io(_) => Exit::Other,
-            CommandError::OutputClosed => Exit::Ok,
+            CommandError::OutputClosed | CommandError::DryRun => Exit::Ok,
         }
     }
 
@@ -103,13 +107,22 @@ impl CommandError {
         match self {
             CommandError::Registry(Error::Unavailable { failures }) if !failures.is_empty() => {
                 let failures: String = failures.iter().map(|failure| format!("\n  {failure}")).collect();
-                translated(format!("no registry member could handle the request:{failures}"))
+                format!("no registry member could handle the request:{failures}")
             }
             CommandError::Registry(Error::Untrusted { failures }) => {
                 let failures: String = failures.iter().map(|failure| format!("\n  {failure}")).collect();
                 format!("no registry member could be verified, so nothing was sent:{failures}")
             }
-            CommandError::Registry(error) => translated(error.to_string()),
+            // The member names the headers of the API.
+            CommandError::Registry(error)
+                if error.reason().is_some_and(|it| it.code() == code::missing_token) =>
+            {
+                "send a token".to_owned()
+            }
+            CommandError::Registry(error) => error.to_string(),
+            CommandError::Hazards(hazards) => {
+                describe_hazards(hazards) + "nothing was changed; if this is intended, add --yes"
+            }
             CommandError::Usage(text)
             | CommandError::NotFound(text)
             | CommandError::Denied(text)
@@ -118,7 +131,7 @@ impl CommandError {
             | CommandError::Unconfirmed(text)
             | CommandError::RolloutFailed(text)
             | CommandError::Other(text) => text.clone(),
-            CommandError::Declined => "nothing was done".to_owned(),
+            CommandError::Declined | CommandError::DryRun => "nothing was done".to_owned(),
             CommandError::Io(error) => error.to_string(),
             CommandError::OutputClosed => "the output is closed".to_owned(),
         }
@@ -140,13 +153,9 @@ impl CommandError {
             {
                 Some(ENDPOINTS_HINT)
             }
-            (_, Error::Refused { error, .. }) if error.error == ErrorCode::PathNotFound => {
-                Some(match legacy::is_from_gateway_admin(&error.message) {
-                    true => GATEWAY_HINT,
-                    false => {
-                        "this is no member, or it runs an earlier release: name another one with --endpoints, or upgrade it"
-                    }
-                })
+            (_, Error::Refused { error, .. }) if error.error == ErrorCode::PathNotFound => Some(PATH_HINT),
+            (_, Error::Refused { error, .. }) if error.error == ErrorCode::NamespaceNotFound => {
+                Some("`kengerctl ns list` shows all namespaces")
             }
             (_, Error::Unexpected { .. }) => Some(ENDPOINTS_HINT),
             _ => None,
@@ -154,17 +163,9 @@ impl CommandError {
     }
 }
 
-/// Members advise users of the HTTP API. Replaces the paths, parameters and headers in their messages by the
-/// commands and options of this program.
-fn translated(message: String) -> String {
-    [
-        (term::STALE, "--stale if the command has that option"),
-        (term::FORCE, "or use --force"),
-        (term::TOKEN_HEADERS, ""),
-        (term::NAMESPACE_LIST, "`kengerctl ns list`"),
-    ]
-    .into_iter()
-    .fold(message, |message, (api, cli)| message.replace(api, cli))
+/// Returns a line for each hazard, and one for its remedy.
+pub(crate) fn describe_hazards(hazards: &[Hazard]) -> String {
+    hazards.iter().map(|hazard| [hazard.reason.text(), "\n  ", hazard.remedy.text(), "\n"].concat()).collect()
 }
 
 fn registry_exit(error: &Error) -> Exit {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use derive_more::Display;
 use kenger_types::reason::{Reason, legacy};
+use kenger_types::review::Hazard;
 use kenger_types::{ApiError, ErrorCode};
 use thiserror::Error;
 
@@ -65,6 +66,14 @@ impl Error {
     pub fn reason(&self) -> Option<Reason> {
         let Error::Refused { error, .. } = self else { return None };
         Some(legacy::resolve(&error.message, error.coded_message.as_deref()))
+    }
+
+    /// Returns the hazards for which a member has rejected a change, see [`Client::reviewed`](crate::Client::reviewed).
+    pub fn hazards(&self) -> &[Hazard] {
+        match self {
+            Error::Refused { error, .. } => &error.hazards,
+            _ => &[],
+        }
     }
 
     /// Returns the error code of the first member that sent one. For [`Error::OutcomeUnknown`] this is always

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Reason;
+use crate::review::Hazard;
 use crate::text::shorten;
 
 /// The reason of an error, for programs. In JSON in snake case: `"node_not_found"`.
@@ -124,6 +125,9 @@ pub struct ApiError {
     /// The message with a code, where programs need more than `error` to tell errors apart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coded_message: Option<Box<Reason>>,
+    /// The hazards of a change that its request has not confirmed.
+    #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
+    pub hazards: Box<[Hazard]>,
 }
 
 /// An error may quote its input, and the path of a field has the client's keys.
@@ -140,6 +144,7 @@ impl ApiError {
             field: None,
             data: (),
             coded_message: None,
+            hazards: Box::default(),
         }
     }
 
@@ -153,15 +158,3 @@ impl ApiError {
 }
 
 impl std::error::Error for ApiError {}
-
-/// The parts of error messages that name something of the HTTP API. Other interfaces replace them by their own terms.
-pub mod term {
-    /// The parameter that allows a read without a leader.
-    pub const STALE: &str = "consistency=stale";
-    /// The field that overrides a safeguard.
-    pub const FORCE: &str = "or use `force`";
-    /// The headers that carry a token.
-    pub const TOKEN_HEADERS: &str = ": `Authorization: Bearer TOKEN` or `X-API-Token: TOKEN`";
-    /// The request that lists namespaces.
-    pub const NAMESPACE_LIST: &str = "`GET /api/upstream/namespace/list`";
-}

@@ -31,20 +31,46 @@ impl<T, X: Default> From<T> for Extended<T, X> {
 impl<'de, T: Deserialize<'de>, X: DeserializeOwned> Deserialize<'de> for Extended<T, X> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut added = Map::new();
-        let inner = T::deserialize(FieldFilter { inner: deserializer, fields: &[], added: &mut added })?;
+        let inner = T::deserialize(FieldFilter::new(deserializer, &mut added))?;
         let extension = X::deserialize(Value::Object(added)).map_err(D::Error::custom)?;
         Ok(Self { inner, extension })
     }
 }
 
-/// Wraps the deserializer of a struct, then its visitor, then its map. Entries other than `fields` go to `added`.
-struct FieldFilter<'a, I> {
-    inner: I,
-    fields: &'static [&'static str],
-    added: &'a mut Map<String, Value>,
+/// Takes some fields of an object away from the struct that reads the others.
+pub(crate) trait FurtherFields {
+    /// `fields` are those of the struct.
+    fn takes(&self, key: &str, fields: &[&str]) -> bool;
+
+    /// Reads the value of a field that it takes.
+    fn read<'de, A: MapAccess<'de>>(&mut self, key: String, map: &mut A) -> Result<(), A::Error>;
 }
 
-impl<'de, D: Deserializer<'de>> Deserializer<'de> for FieldFilter<'_, D> {
+impl FurtherFields for Map<String, Value> {
+    fn takes(&self, key: &str, fields: &[&str]) -> bool {
+        !fields.contains(&key)
+    }
+
+    fn read<'de, A: MapAccess<'de>>(&mut self, key: String, map: &mut A) -> Result<(), A::Error> {
+        self.insert(key, map.next_value()?);
+        Ok(())
+    }
+}
+
+/// Wraps the deserializer of a struct, then its visitor, then its map. The entries that `added` takes go there.
+pub(crate) struct FieldFilter<'a, I, X> {
+    inner: I,
+    fields: &'static [&'static str],
+    added: &'a mut X,
+}
+
+impl<'a, D, X> FieldFilter<'a, D, X> {
+    pub(crate) fn new(deserializer: D, added: &'a mut X) -> Self {
+        Self { inner: deserializer, fields: &[], added }
+    }
+}
+
+impl<'de, D: Deserializer<'de>, X: FurtherFields> Deserializer<'de> for FieldFilter<'_, D, X> {
     type Error = D::Error;
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -66,7 +92,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for FieldFilter<'_, D> {
     }
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for FieldFilter<'_, V> {
+impl<'de, V: Visitor<'de>, X: FurtherFields> Visitor<'de> for FieldFilter<'_, V, X> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -78,15 +104,15 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for FieldFilter<'_, V> {
     }
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for FieldFilter<'_, A> {
+impl<'de, A: MapAccess<'de>, X: FurtherFields> MapAccess<'de> for FieldFilter<'_, A, X> {
     type Error = A::Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, A::Error> {
         while let Some(key) = self.inner.next_key::<String>()? {
-            if self.fields.contains(&key.as_str()) {
+            if !self.added.takes(&key, self.fields) {
                 return seed.deserialize(key.into_deserializer()).map(Some);
             }
-            self.added.insert(key, self.inner.next_value()?);
+            self.added.read(key, &mut self.inner)?;
         }
         Ok(None)
     }

@@ -54,6 +54,7 @@ pub mod policy;
 pub mod problem;
 pub mod reason;
 pub mod resource;
+pub mod review;
 pub mod rollout;
 pub mod rollout_account;
 pub mod rollout_options;

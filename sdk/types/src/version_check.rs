@@ -6,8 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::reason::{self, Reason};
 use crate::split::{OTHER_VERSIONS, SplitRule};
-use crate::{Invalid, Metadata, NodeStatus, ServiceVersion, Share, Shares, Weight};
+use crate::{Metadata, NodeStatus, ServiceVersion, Share, Shares, Weight};
 
 /// Checks the versions in a request against the nodes of a namespace.
 #[derive(Debug)]
@@ -38,19 +39,19 @@ impl<'a> VersionCheck<'a> {
     ///
     /// # Errors
     /// A version is probably mistyped. The message says how to confirm it if it is not.
-    pub fn split(&self, shares: &Shares, rules: &[SplitRule]) -> Result<(), Invalid> {
+    pub fn split(&self, shares: &Shares, rules: &[SplitRule]) -> Result<(), Reason> {
         for (version, share) in shares.iter() {
             // Splits keep the entries of held versions, long after their nodes are gone.
             if share == Share::NONE && self.current.is_some_and(|current| current.lists(version)) {
                 continue;
             }
             let unlisted = self.weights.keys().filter(|known| !shares.lists(known));
-            self.check_spelling(version, unlisted, "give both a share, which may be 0%")?;
+            self.check_spelling(version, unlisted, reason::list_both_versions)?;
         }
 
         for rule in rules.iter().filter(|rule| !shares.lists(&rule.version)) {
             let known = self.weights.keys().chain(shares.iter().map(|(version, _)| version));
-            self.check_spelling(&rule.version, known, "give both a share, which may be 0%")?;
+            self.check_spelling(&rule.version, known, reason::list_both_versions)?;
         }
 
         self.check_displacement(shares)
@@ -60,12 +61,12 @@ impl<'a> VersionCheck<'a> {
     ///
     /// # Errors
     /// A version is probably mistyped.
-    pub fn rollout(&self, from: Option<&ServiceVersion>, to: &ServiceVersion) -> Result<(), Invalid> {
+    pub fn rollout(&self, from: Option<&ServiceVersion>, to: &ServiceVersion) -> Result<(), Reason> {
         if let Some(from) = from {
-            self.check_spelling(from, self.weights.keys(), "start its nodes first")?;
+            self.check_spelling(from, self.weights.keys(), reason::start_old_version)?;
         }
         let others = self.weights.keys().filter(|known| Some(*known) != from);
-        self.check_spelling(to, others, "name the old one with `--from`, or start a node first")
+        self.check_spelling(to, others, reason::name_old_version)
     }
 
     fn is_missing(&self, version: &ServiceVersion) -> bool {
@@ -76,23 +77,19 @@ impl<'a> VersionCheck<'a> {
         &self,
         version: &ServiceVersion,
         mut known: impl Iterator<Item = &'k ServiceVersion>,
-        remedy: &str,
-    ) -> Result<(), Invalid> {
+        remedy: fn() -> Reason,
+    ) -> Result<(), Reason> {
         if !self.is_missing(version) {
             return Ok(());
         }
         let typed = skeleton(version);
         let Some(similar) = known.find(|known| skeleton(known) == typed) else { return Ok(()) };
-        Err(Invalid(format!(
-            "no node has version {:?}; did you mean {:?}? If they are different versions, {remedy}",
-            version.label(),
-            similar.label()
-        )))
+        Err(reason::similar_version(quoted(version), quoted(similar), remedy()))
     }
 
     /// Rejects a split that omits a serving version and names one without nodes, if either carries the bulk of
     /// the traffic.
-    fn check_displacement(&self, shares: &Shares) -> Result<(), Invalid> {
+    fn check_displacement(&self, shares: &Shares) -> Result<(), Reason> {
         let receiving: Vec<_> = shares.iter().filter(|(_, share)| *share > Share::NONE).collect();
         // A single version is a blue-green switch: there is no canary that could inherit its share.
         if receiving.len() == 1 {
@@ -111,13 +108,13 @@ impl<'a> VersionCheck<'a> {
         if share < Share::percent(50) && !serves_most {
             return Ok(());
         }
-        let omitted = omitted.label();
-        Err(Invalid(format!(
-            "no node has version {:?}, so its {share} would go to the other listed versions, and {omitted:?} \
-             would lose all its traffic; correct the version, or confirm by adding {omitted}=0%",
-            missing.label()
-        )))
+        Err(reason::displaces_version(quoted(missing), share, omitted.label()))
     }
+}
+
+/// Escapes invisible characters, which may be the typo.
+fn quoted(version: &ServiceVersion) -> String {
+    format!("{:?}", version.label())
 }
 
 /// Returns what spellings of one version have in common: it ignores letter case, full-width forms, look-alike
@@ -160,7 +157,7 @@ mod tests {
         let check = namespace(&["v1", "v2"], None);
         for typo in ["V1", "1", "vl", "v1 ", "'v1'", "ｖ１", "v1.0", "v-1", "v1\u{200b}"] {
             for split in [format!("{typo}=5,v2=95"), format!("{typo}=0,*=100")] {
-                let Invalid(error) = check.split(&shares(&split), &[]).unwrap_err();
+                let error = check.split(&shares(&split), &[]).unwrap_err().to_string();
                 assert!(error.contains("did you mean \"v1\"?"), "{split}: {error}");
             }
         }
@@ -175,7 +172,7 @@ mod tests {
             (namespace(&["v1"], None), "v11=95,v2=5"),
             (namespace(&["v1", "v2"], Some(&current)), "v11=20,v2=80"),
         ] {
-            let Invalid(error) = check.split(&shares(split), &[]).unwrap_err();
+            let error = check.split(&shares(split), &[]).unwrap_err().to_string();
             assert!(error.contains("confirm by adding v1=0%"), "{split}: {error}");
         }
     }

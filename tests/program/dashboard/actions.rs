@@ -105,74 +105,27 @@ async fn the_split_dialogs_ask_before_they_overwrite_a_colleague() {
 }
 
 #[tokio::test]
-async fn shares_and_warnings_count_only_nodes_that_serve() {
+async fn remarks_count_only_nodes_that_serve() {
     let Some(dashboard) = Dashboard::start().await else { return };
     let browser = &dashboard.browser;
     let service = dashboard.start_half_failing_service().await;
     let working = format!("127.0.0.1:{}", service.working.port());
 
-    dashboard.open(&format!("ns/web?q={working}")).await;
-    dashboard.until_count("#nodes tbody tr", 1).await;
-    browser.click("#nodes a", "Weight").await;
-    browser.until("dialog", "gets 100% of the requests to web; now it is 100%").await;
-    browser.fill("dialog [name=weight]", "10").await;
-    browser.until("dialog li.bad", "panic mode").await;
-    browser.until("dialog", "to 100% of the requests to web; now it is 100%").await;
-    browser.fill("dialog [name=weight]", "0").await;
-    browser.until("dialog li.bad", "No other node can serve").await;
-
     dashboard.open_dialog(&format!("ns/web?q={working}"), "Drain").await;
-    browser.until("dialog li.bad", "No other node can serve").await;
+    browser.until("dialog li.bad", "leaves no node that serves").await;
 
     dashboard.register("web", service.failing.port(), "v2").await;
     dashboard.open_dialog("ns/web", "Split the traffic").await;
     browser.fill("dialog [name='share.v1']", "70").await;
     browser.fill("dialog [name='share.v2']", "30").await;
-    browser.until("dialog li.bad", "v2: no node serves").await;
-}
-
-#[tokio::test]
-async fn a_dialog_warns_of_what_failing_nodes_will_get() {
-    let Some(dashboard) = Dashboard::start().await else { return };
-    let browser = &dashboard.browser;
-    let service = dashboard.start_half_failing_service().await;
-    let [working, failing] =
-        [&service.working, &service.failing].map(|it| format!("127.0.0.1:{}", it.port()));
-
-    dashboard.cluster.json(&format!("node weight web {failing} 300")).await;
-    dashboard.open(&format!("action?do=weight&ns=web&node={working}")).await;
-    browser.until("li.bad", "panic mode").await;
-    browser.until("#action", "now it is 25% to 100%").await;
-
-    dashboard.open(&format!("action?do=weight&ns=web&node={failing}")).await;
-    browser.until("#action", "is not in normal service now").await;
-    browser.until("li.bad", "panic mode").await;
-
-    dashboard.register("web", service.failing.port(), "v2").await;
-    dashboard.cluster.json("split set web v1=100 v2=0").await;
-    dashboard.open(&format!("action?do=weight&ns=web&node={failing}")).await;
-    browser.until("#action", "the split has none for its version").await;
-
-    dashboard.open_dialog("ns/web", "Remove the split").await;
-    browser.until("dialog li.bad", "v2, which has no share now, will get").await;
-    browser.until("dialog", "up to 75% of the requests to offline or failing").await;
-
-    dashboard.open_dialog("ns/web", "Split the traffic").await;
-    browser.fill("dialog [name='share.v1']", "10").await;
-    browser.fill("dialog [name='share.v2']", "90").await;
-    browser.until("dialog li.bad", "up to 90% of the requests").await;
+    browser.until("dialog li.bad", r#"v2 has 30% of "web", but no node that serves"#).await;
     browser.confirm("Split the traffic of web").await;
 
     dashboard.cluster.json("split set web v1=100 v2=0").await;
-    dashboard.open_dialog("history", "Undo").await;
-    browser.until("dialog li.bad", "v2, which has no share now, will get").await;
-
-    dashboard.cluster.json(&format!("node drain web {failing}")).await;
-    dashboard.open_dialog("ns/web", "Remove the split").await;
-    browser.until("dialog li.bad", "will get requests once its nodes serve").await;
-    browser.confirm("Remove the split of web").await;
-    dashboard.open_dialog("ns/web?q=draining", "End draining").await;
-    browser.until("dialog li.bad", "up to 75% of the requests").await;
+    for (page, link) in [("ns/web", "Remove the split"), ("history", "Undo")] {
+        dashboard.open_dialog(page, link).await;
+        browser.until("dialog", r#"on standby get requests of "web" again: v2"#).await;
+    }
 }
 
 #[tokio::test]
@@ -181,7 +134,7 @@ async fn an_undo_warns_before_it_takes_out_the_last_node() {
     let service = dashboard.start_half_failing_service().await;
     let working = format!("127.0.0.1:{}", service.working.port());
 
-    for (earlier, warnings) in [(0, 1), (10, 1), (200, 0)] {
+    for (earlier, warnings) in [(0, 1), (10, 0), (200, 0)] {
         dashboard.cluster.json(&format!("node weight web {working} {earlier}")).await;
         dashboard.cluster.json(&format!("node weight web {working} 300")).await;
         dashboard.open_dialog("history", "Undo").await;

@@ -7,6 +7,7 @@ mod editors;
 mod finding;
 mod history;
 mod layout;
+mod reviews;
 mod rollouts;
 mod sessions;
 

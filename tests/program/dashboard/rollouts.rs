@@ -28,13 +28,11 @@ async fn errors_name_the_fields_of_the_dialog() {
 
     dashboard.open_dialog("ns/web", "Roll out a new version").await;
     browser.fill("dialog [name=to]", "V2").await;
-    browser.until("dialog [role=alert]", "name the old one under “Replaces”").await;
+    browser.until("dialog [role=alert]", "name the old one with `--from`").await;
     browser.fill("dialog [name=to]", "v2").await;
-    for (checkbox, label) in
-        [("manual", "“Begin each step manually”"), ("again", "tick “Try a version again that has failed”")]
-    {
-        browser.until("dialog [role=alert]", label).await;
-        assert!(!browser.text("dialog [role=alert]").await.contains("--"));
+    for checkbox in ["manual", "again"] {
+        browser.until("dialog [role=alert]", &format!("`--{checkbox}`")).await;
+        browser.until(&format!("dialog label:has([name={checkbox}])"), &format!("(--{checkbox})")).await;
         browser.value(&format!("dialog.querySelector('[name={checkbox}]').click()")).await;
     }
     browser.confirm("Roll out a new version of web").await;
@@ -54,7 +52,7 @@ async fn the_last_promotion_completes_the_rollout() {
     browser.until("#rollouts", "done, v2 has replaced v1").await;
 
     dashboard.open_dialog("ns/web?q=127.0.0.1:2", "Drain").await;
-    browser.until("dialog li.bad", "keeps getting the requests until it stops").await;
+    browser.until("dialog li.bad", r#"v2 has 100% of "web", but no node that serves"#).await;
 }
 
 #[tokio::test]
@@ -66,7 +64,7 @@ async fn a_promotion_warns_while_no_node_of_the_new_version_serves() {
     for (link, title) in [("Next step", "Begin the next step"), ("Complete", "Complete the rollout")] {
         dashboard.open_dialog("ns/web", link).await;
         dashboard.cluster.json("node drain web 127.0.0.1:2").await;
-        browser.until("dialog li.bad", "v2 has no node that serves").await;
+        browser.until("dialog li.bad", r#"of "web", but no node that serves"#).await;
 
         dashboard.cluster.json("node drain web 127.0.0.1:2 --undo").await;
         dashboard.until_count("dialog li.bad", 0).await;
@@ -85,7 +83,7 @@ async fn a_promotion_warns_of_each_service_of_a_joint_release() {
 
     dashboard.open_dialog("ns/web", "Next step").await;
     dashboard.cluster.json("node drain api 127.0.0.1:4").await;
-    dashboard.browser.until("dialog li.bad", "In api, v7 has no node that serves").await;
+    dashboard.browser.until("dialog li.bad", r#"of "api", but no node that serves"#).await;
     dashboard.until_count("dialog li.bad", 1).await;
 
     dashboard.cluster.json("node drain api 127.0.0.1:4 --undo").await;
@@ -105,11 +103,11 @@ async fn the_old_version_is_not_taken_out_without_a_warning_while_it_stands_in()
         dashboard.cluster.json("node weight web 127.0.0.1:2 100").await;
         dashboard.open(&format!("action?do={action}&ns=web&node=127.0.0.1:1")).await;
         browser.until("#action", "gets no new requests").await;
-        dashboard.until_count("li.bad", 0).await;
+        assert!(!browser.text("#action").await.contains("no node that serves"));
 
         dashboard.cluster.json("node weight web 127.0.0.1:2 0").await;
         dashboard.open(&format!("action?do={action}&ns=web&node=127.0.0.1:1")).await;
-        browser.until("li.bad", "No other node can serve").await;
+        browser.until("li.bad", "leaves no node that serves").await;
     }
 
     dashboard.cluster.json("split set web v2").await;

@@ -9,6 +9,7 @@ mod config_programs;
 mod context;
 #[path = "../../../sdk/rust/tests/common/mod.rs"]
 mod fake;
+mod hazards;
 mod history;
 mod members;
 mod policy;

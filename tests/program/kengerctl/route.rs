@@ -23,7 +23,7 @@ async fn assert_fails(cluster: &Cluster, line: &str, exit_code: i32, cause: &str
 async fn set_changes_only_the_named_options() {
     let cluster = Cluster::start(1).await;
     let (_, _, remarks) = cluster.ctl("route set Shop.test/api/ api --wait").await;
-    assert!(remarks.contains("was created") && remarks.contains("no gateway serves"), "{remarks}");
+    assert!(remarks.contains("is created") && remarks.contains("no gateway serves"), "{remarks}");
 
     let set = async |flags| cluster.json(&format!("route set shop.test/api {flags}")).await;
     tokio::join!(
@@ -294,11 +294,11 @@ async fn a_more_specific_host_that_escapes_a_maintenance_is_named() {
         ("c.staging.test --maintenance=off", Some("c.staging.test")),
         ("staging.test web", None),
         ("d.staging.test web --group office", None),
-        ("*.shop.test/admin web --maintenance", None),
-        ("*.shop.test web", None),
-        ("a.shop.test web", Some("a.shop.test/admin")),
-        ("b.shop.test/admin web --maintenance", None),
-        ("b.shop.test web", None),
+        ("*.shop.test/admin shop --maintenance", None),
+        ("*.shop.test shop", None),
+        ("a.shop.test shop", Some("a.shop.test/admin")),
+        ("b.shop.test/admin shop --maintenance", None),
+        ("b.shop.test shop", None),
     ] {
         let (_, _, remarks) = cluster.ctl(&format!("route set {arguments}")).await;
         let named = remarks.split_once(" stays open").and_then(|(start, _)| start.split_whitespace().last());
@@ -369,5 +369,5 @@ async fn a_terminal_is_asked_before_a_serving_route_moves_to_an_unknown_namespac
     }
 
     let (code, _, remarks) = cluster.ctl("route set shop.test scripted").await;
-    assert!(code == 0 && remarks.contains("was created"), "{remarks}");
+    assert!(code == 0 && remarks.contains("is created"), "{remarks}");
 }

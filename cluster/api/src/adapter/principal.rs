@@ -217,7 +217,7 @@ impl Principal {
     ) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let NodeAddress { ns, host, port } = address;
-            let request = NodeDeregister { ns, host, port, if_revision };
+            let request = NodeDeregister { ns, host, port, if_revision }.into();
             match self
                 .run(RequestKind::Write, async |caller| node::deregister(&self.api, caller, request).await)
                 .await

@@ -14,7 +14,7 @@ use axum::response::Response;
 use kenger_page::{Fields, OpenedAt, Preview, Viewer};
 use kenger_types::{ApiError, ErrorCode};
 
-use super::action::{direct_callers, preview};
+use super::action::preview;
 use super::cookie;
 use super::stream::PartStream;
 use super::view::{self, View};
@@ -78,9 +78,7 @@ pub(crate) async fn action(
 
     let viewer = viewer(&api, &caller, &head.headers);
     let figures = view::visible(&api, &caller, api.latest_figures.get().await);
-    let callers = direct_callers(&api, &caller, &fields).await;
-    let Preview { tab, title, part } =
-        preview(&api.member().state(), &caller, &viewer, &figures, &callers, &fields)?;
+    let Preview { tab, title, part } = preview(&api, &caller, &viewer, &figures, &fields).await?;
     Ok(document(HTML, kenger_page::document(&viewer, &figures, tab, Some(&title), &[part], false)))
 }
 

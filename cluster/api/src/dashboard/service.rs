@@ -114,11 +114,6 @@ impl<'a> Services<'a> {
         })
     }
 
-    /// As [`Self::nodes`], without the lost ones.
-    pub(super) fn registered_nodes(self, record: &'a NamespaceRecord) -> Vec<ListedNode> {
-        self.nodes(record).filter(|node| !node.is_lost).collect()
-    }
-
     /// Returns the registered nodes with `false`, and those that were lost recently with `true`.
     fn records(self, record: &NamespaceRecord) -> impl Iterator<Item = (&'a Arc<NodeRecord>, bool)> {
         let lost = lost_nodes(self.state, record, self.now).map(|node| (node, true));

@@ -2,12 +2,13 @@
 
 use axum::response::Response;
 use kenger_types::api::header;
+use kenger_types::review::Review;
 use kenger_types::{Envelope, Revision};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::describe::Description;
-use crate::operations::{At, List};
+use crate::operations::{At, List, Reviewed};
 use crate::wire::response;
 
 /// The successful result of an operation.
@@ -25,6 +26,26 @@ impl<T: Serialize + JsonSchema + 'static> Reply for T {
 
     fn describe(description: &mut Description<'_>) {
         description.json_response::<Envelope<T>>();
+    }
+}
+
+/// An [`Envelope`] with the hazards and remarks of a change beside its `data`.
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline, description = "")]
+struct ReviewedEnvelope<T> {
+    #[serde(flatten)]
+    envelope: Envelope<T>,
+    #[serde(flatten)]
+    review: Review,
+}
+
+impl<T: Serialize + JsonSchema + 'static> Reply for Reviewed<T> {
+    fn render(self) -> Response {
+        response::whole(&ReviewedEnvelope { envelope: Envelope::ok(self.data), review: self.review })
+    }
+
+    fn describe(description: &mut Description<'_>) {
+        description.json_response::<ReviewedEnvelope<T>>();
     }
 }
 

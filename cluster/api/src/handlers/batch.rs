@@ -3,12 +3,13 @@
 use axum::http::request::Parts;
 use kenger_cluster::read_pool;
 use kenger_types::api::{ConfigBatch, ConfigBatchResult, ResourceBatch, ResourceBatchResult};
+use kenger_types::review::Change;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
 use crate::api::Api;
 use crate::endpoint::{Description, Input, Source};
-use crate::operations::{At, Authorized, Result, config, resource, role};
+use crate::operations::{At, Authorized, Result, Reviewed, config, resource, role};
 use crate::wire::json;
 
 pub(crate) struct Batch<T>(T);
@@ -26,9 +27,9 @@ impl<T: DeserializeOwned + JsonSchema + Send + 'static> Input for Batch<T> {
 pub(crate) async fn resources(
     api: &Api,
     caller: &Authorized<role::Admin>,
-    Batch(batch): Batch<ResourceBatch>,
-) -> Result<At<ResourceBatchResult>> {
-    leave_main_runtime(batch.put.len() + batch.delete.len()).await;
+    Batch(batch): Batch<Change<ResourceBatch>>,
+) -> Result<At<Reviewed<ResourceBatchResult>>> {
+    leave_main_runtime(batch.request.put.len() + batch.request.delete.len()).await;
     resource::batch(api, caller, batch).await
 }
 

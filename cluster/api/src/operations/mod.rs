@@ -1,7 +1,7 @@
 //! What clients can ask of a member, independent of their protocol.
 //!
 //! An operation is `async fn(&Api, &Authorized<ROLE>, Request) -> Result<Response>`. The type of its caller proves the
-//! role. The operation checks the caller's namespaces, validates the request, and then calls [`read`] or [`propose`].
+//! role. The operation checks the caller's namespaces, validates the request, and then calls [`read`], [`propose`] or [`review::make`].
 //! One line in `routes` makes it an HTTP endpoint.
 
 pub(crate) mod audit;
@@ -17,10 +17,10 @@ pub(crate) mod inventory;
 pub(crate) mod invitation;
 pub(crate) mod namespace;
 pub(crate) mod node;
-pub(crate) mod openings;
 mod output;
 mod parameter;
 pub(crate) mod resource;
+mod review;
 pub(crate) mod role;
 pub(crate) mod rollout;
 pub(crate) mod split;
@@ -39,7 +39,7 @@ use kenger_cluster::{Committed, ProposeError};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
-pub(crate) use output::{At, List};
+pub(crate) use output::{At, List, Reviewed};
 pub(crate) use parameter::{Consistency, Namespaces, ReadQuery};
 pub(crate) use role::Authorized;
 
@@ -63,13 +63,13 @@ async fn current_state(api: &Api, caller: &Caller) -> Result<Arc<State>> {
 }
 
 /// Returns the state after the command. Fails if `apply` would reject it.
-pub(crate) fn dry_run(state: &State, command: Command) -> Result<State> {
+fn dry_run(state: &State, command: Command) -> Result<State> {
     let mut after = state.clone();
     after.apply(&Proposal::new(0, command)).result?;
     Ok(after)
 }
 
-/// Changes the replicated state on behalf of a caller. Nothing else in this crate proposes a caller's command.
+/// Changes the replicated state on behalf of a caller. Nothing else in this crate proposes a caller's command, except [`review::make`].
 async fn propose(api: &Api, caller: &Caller, command: Command) -> Result<Committed, ProposeError> {
     let _turn = api.limits.proposal_turn(caller).await;
     api.member().propose(command, caller.actor()).await

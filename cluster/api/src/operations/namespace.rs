@@ -2,9 +2,11 @@
 
 use kenger_cluster::state::{Command, NamespaceKey, NamespaceRecord, Output, Rejection, State as Registry};
 use kenger_types::api::{NamespaceAdd, NamespaceDelete, NamespaceUpdate};
+use kenger_types::review::{Change, Confirmed, Terms};
 use kenger_types::{Namespace, NamespaceId, NamespaceName};
 
-use super::{At, Authorized, ReadQuery, Result, propose, read, role};
+use super::review::make;
+use super::{At, Authorized, ReadQuery, Result, Reviewed, read, role};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
@@ -23,45 +25,52 @@ pub(crate) async fn list(
 pub(crate) async fn add(
     api: &Api,
     caller: &Authorized<role::Admin>,
-    NamespaceAdd { name, description, health_path }: NamespaceAdd,
-) -> Result<At<Namespace>> {
+    Change { request: NamespaceAdd { name, description, health_path }, terms }: Change<NamespaceAdd>,
+) -> Result<At<Reviewed<Namespace>>> {
     caller.check(&name)?;
     let description = description.unwrap_or_default();
     let health_path = health_path.unwrap_or_default();
-    change(api, caller, Command::AddNamespace { name, description, health_path }).await
+    change(api, caller, Command::AddNamespace { name, description, health_path }, terms).await
 }
 
 pub(crate) async fn update(
     api: &Api,
     caller: &Authorized<role::Admin>,
-    request: NamespaceUpdate,
-) -> Result<At<Namespace>> {
+    Change { request, terms }: Change<NamespaceUpdate>,
+) -> Result<At<Reviewed<Namespace>>> {
     let NamespaceUpdate { id, name, new_name, description, health_path, if_revision } = request;
     let key = key(id, name)?;
     check(api, caller, &key).await?;
     if let Some(new_name) = &new_name {
         caller.check(new_name)?;
     }
-    change(api, caller, Command::UpdateNamespace { key, new_name, description, health_path, if_revision })
-        .await
+    let command = Command::UpdateNamespace { key, new_name, description, health_path, if_revision };
+    change(api, caller, command, terms).await
 }
 
 /// Deletes a namespace with its nodes. Returns its last state and the number of deleted nodes.
 pub(crate) async fn delete(
     api: &Api,
     caller: &Authorized<role::Admin>,
-    NamespaceDelete { id, name, if_revision }: NamespaceDelete,
-) -> Result<At<Namespace>> {
+    Change { request: NamespaceDelete { id, name, if_revision }, terms }: Change<NamespaceDelete>,
+) -> Result<At<Reviewed<Namespace>>> {
     let key = key(id, name)?;
     check(api, caller, &key).await?;
-    change(api, caller, Command::DeleteNamespace { key, if_revision }).await
+    change(api, caller, Command::DeleteNamespace { key, if_revision }, terms).await
 }
 
-/// Returns the namespace after the change.
-pub(super) async fn change(api: &Api, caller: &Caller, command: Command) -> Result<At<Namespace>> {
-    let committed = propose(api, caller, command).await?;
-    let namespace = match &committed.output {
-        Output::Namespace(record) => with_counts(record, &api.member().state()),
+/// Returns the namespace after the change. Only a request with `confirm` is stopped by a hazard, because the original API
+/// has no way to confirm one.
+pub(super) async fn change(
+    api: &Api,
+    caller: &Caller,
+    command: Command,
+    mut terms: Terms,
+) -> Result<At<Reviewed<Namespace>>> {
+    terms.confirm.get_or_insert_with(Confirmed::all);
+    let made = make(api, caller, command, &terms).await?;
+    let namespace = match &made.output {
+        Output::Namespace(record) => with_counts(record, &made.state),
         Output::NamespaceDeleted(record, nodes) => {
             let mut deleted = record.view();
             deleted.node_count = Some(*nodes);
@@ -69,7 +78,7 @@ pub(super) async fn change(api: &Api, caller: &Caller, command: Command) -> Resu
         }
         other => return Err(HttpError::unexpected(other)),
     };
-    Ok(At::new(committed.revision, namespace))
+    Ok(made.respond(namespace))
 }
 
 fn with_counts(record: &NamespaceRecord, state: &Registry) -> Namespace {

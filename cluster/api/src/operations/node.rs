@@ -16,6 +16,7 @@ use kenger_types::api::{
 };
 use kenger_types::gateway::DrainProgress;
 use kenger_types::log::THROTTLED;
+use kenger_types::review::Change;
 use kenger_types::{
     Host, Metadata, NamespaceName, Node, NodeId, NodeStatus, Revision, Timestamp, Weight, parse,
 };
@@ -23,9 +24,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::review::{Made, make, make_routine};
 use super::versions::Versions;
-use super::weight::{end_canary_weight, node_at, propose_weight};
-use super::{At, Authorized, Consistency, List, Namespaces, Result, gateway, propose, read, role};
+use super::weight::{end_canary_weight, make_weight, node_at};
+use super::{At, Authorized, Consistency, List, Namespaces, Result, Reviewed, gateway, propose, read, role};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
@@ -186,7 +188,10 @@ pub(crate) async fn declare(
     check_limits(api, caller, node, &node.metadata, &declared)?;
 
     let if_revision = Some(node.mod_revision);
-    change(api, caller, Command::Declare { key: node.address(), declared, if_revision }).await
+    changed(
+        api,
+        &propose(api, caller, Command::Declare { key: node.address(), declared, if_revision }).await?,
+    )
 }
 
 /// Fails if the caller could not register the node again with these properties.
@@ -273,29 +278,30 @@ fn limited_claim(sender: Option<IpAddr>, host: &Host) -> AddressClaim {
 pub(crate) async fn deregister(
     api: &Api,
     caller: &Authorized<role::Register>,
-    NodeDeregister { ns, host, port, if_revision }: NodeDeregister,
-) -> Result<At<NodeView>> {
+    Change { request: NodeDeregister { ns, host, port, if_revision }, terms }: Change<NodeDeregister>,
+) -> Result<At<Reviewed<NodeView>>> {
     caller.check(&ns)?;
-    change(api, caller, Command::Deregister { key: NodeAddress { ns, host, port }, if_revision }).await
+    let command = Command::Deregister { key: NodeAddress { ns, host, port }, if_revision };
+    reviewed(make_routine(api, caller, command, &terms).await?)
 }
 
 /// Marks a node as draining, and waits until no gateway uses it.
 pub(crate) async fn drain(
     api: &Api,
     caller: &Authorized<role::Register>,
-    request: NodeDrain,
-) -> Result<At<DrainProgress>> {
+    Change { request, terms }: Change<NodeDrain>,
+) -> Result<At<Reviewed<DrainProgress>>> {
     let NodeDrain { ns, host, port, draining, wait, if_revision } = request;
     caller.check(&ns)?;
     let key = NodeAddress { ns, host, port };
     let command = Command::Drain { key, is_draining: draining, if_revision };
-    let committed = propose(api, caller, command).await?;
-    let Output::Node(node) = &committed.output else { return Err(HttpError::unexpected(&committed.output)) };
+    let made = make_routine(api, caller, command, &terms).await?;
+    let Output::Node(node) = &made.output else { return Err(HttpError::unexpected(&made.output)) };
     let is_last = || !has_other_node(&api.member().state(), node);
     let mut waiting_for = Vec::new();
-    if draining {
+    if draining && !terms.dry_run {
         let condition = || Condition {
-            revision: committed.revision,
+            revision: made.revision,
             namespace: Some(node.ns.clone()),
             draining: Some(Draining { id: node.id, is_last: is_last() }),
             is_for_routes: false,
@@ -307,9 +313,9 @@ pub(crate) async fn drain(
         };
     }
     let mut progress = DrainProgress::new(node.view(), waiting_for);
-    progress.drained = draining && progress.waiting_for.is_empty();
+    progress.drained = draining && !terms.dry_run && progress.waiting_for.is_empty();
     progress.last_node = is_last();
-    Ok(At::new(committed.revision, progress))
+    Ok(made.respond(progress))
 }
 
 /// Returns true if another node of the namespace takes traffic.
@@ -324,22 +330,22 @@ fn has_other_node(state: &Registry, node: &NodeRecord) -> bool {
 pub(crate) async fn weight(
     api: &Api,
     caller: &Authorized<role::Admin>,
-    NodeWeight { ns, host, port, weight, if_revision }: NodeWeight,
-) -> Result<At<NodeView>> {
+    Change { request: NodeWeight { ns, host, port, weight, if_revision }, terms }: Change<NodeWeight>,
+) -> Result<At<Reviewed<NodeView>>> {
     caller.check(&ns)?;
     let key = NodeAddress { ns, host, port };
     let command = |weight, if_revision| Command::SetWeight { key: key.clone(), weight, if_revision };
-    changed(
-        api,
-        &propose_weight(api, caller, (weight, if_revision), |state| node_at(state, &key), command).await?,
+    reviewed(
+        make_weight(api, caller, &terms, (weight, if_revision), |state| node_at(state, &key), command)
+            .await?,
     )
 }
 
 pub(crate) async fn update(
     api: &Api,
     caller: &Authorized<role::Admin>,
-    request: NodeUpdate,
-) -> Result<At<NodeView>> {
+    Change { request, terms }: Change<NodeUpdate>,
+) -> Result<At<Reviewed<NodeView>>> {
     let NodeUpdate { id, weight, health_path, mut metadata, ttl_seconds, if_revision } = request;
     check(api, caller, id).await?;
     let state = api.member().state();
@@ -360,7 +366,7 @@ pub(crate) async fn update(
         Command::UpdateNode { id, patch, if_revision }
     };
     let requested = (weight.flatten(), if_revision);
-    changed(api, &propose_weight(api, caller, requested, |state| state.node_by_id(id), command).await?)
+    reviewed(make_weight(api, caller, &terms, requested, |state| state.node_by_id(id), command).await?)
 }
 
 /// Removes a node at the request of an operator, also the record of a node that has left. Returns its last
@@ -368,8 +374,8 @@ pub(crate) async fn update(
 pub(crate) async fn delete(
     api: &Api,
     caller: &Authorized<role::Admin>,
-    request: NodeDelete,
-) -> Result<At<NodeView>> {
+    Change { request, terms }: Change<NodeDelete>,
+) -> Result<At<Reviewed<NodeView>>> {
     let NodeDelete { id, ns, host, port, if_revision } = request;
     let id = match (id, ns, host, port) {
         (Some(id), None, None, None) => {
@@ -383,19 +389,22 @@ pub(crate) async fn delete(
         }
         _ => return Err(HttpError::invalid("id", "give either the id of the node or its ns, host and port")),
     };
-    change(api, caller, Command::DeleteNode { id, if_revision }).await
+    reviewed(make(api, caller, Command::DeleteNode { id, if_revision }, &terms).await?)
 }
 
-async fn change(api: &Api, caller: &Caller, command: Command) -> Result<At<NodeView>> {
-    changed(api, &propose(api, caller, command).await?)
+fn reviewed(made: Made) -> Result<At<Reviewed<NodeView>>> {
+    let node = output_view(&made.state, &made.output)?;
+    Ok(made.respond(node))
+}
+
+fn changed(api: &Api, committed: &Committed) -> Result<At<NodeView>> {
+    Ok(At::new(committed.revision, output_view(&api.member().state(), &committed.output)?))
 }
 
 /// Returns the node after a change.
-fn changed(api: &Api, committed: &Committed) -> Result<At<NodeView>> {
-    match &committed.output {
-        Output::Node(node) | Output::NodeDeleted(node) => {
-            Ok(At::new(committed.revision, view(&api.member().state(), node)))
-        }
+fn output_view(state: &Registry, output: &Output) -> Result<NodeView> {
+    match output {
+        Output::Node(node) | Output::NodeDeleted(node) => Ok(view(state, node)),
         other => Err(HttpError::unexpected(other)),
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use kenger_types::Revision;
+use kenger_types::review::Review;
 
 /// A value as of a revision of the state.
 pub(crate) struct At<T> {
@@ -19,6 +20,18 @@ impl<T> At<T> {
 
     pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> U) -> At<U> {
         At { revision: self.revision, leader_lag: self.leader_lag, value: convert(self.value) }
+    }
+}
+
+/// The result of a change, with what the member says about it.
+pub(crate) struct Reviewed<T> {
+    pub(crate) data: T,
+    pub(crate) review: Review,
+}
+
+impl<T> From<T> for Reviewed<T> {
+    fn from(data: T) -> Self {
+        Self { data, review: Review::default() }
     }
 }
 

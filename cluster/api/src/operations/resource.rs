@@ -1,21 +1,20 @@
 //! Lists and changes the resources of all public kinds.
 
-use std::sync::Arc;
-
-use kenger_cluster::Committed;
-use kenger_cluster::state::{Command, Output, Proposal, ResourceRecord, ResourceWrite};
+use kenger_cluster::state::{Command, Output, ResourceRecord, ResourceWrite};
 use kenger_types::api::{ResourceBatch, ResourceBatchResult, ResourceDelete, ResourcePut};
 use kenger_types::limits::{RESOURCE_BATCH_MAX_BYTES, RESOURCE_BATCH_MAX_WRITES};
 use kenger_types::policy::Policy;
+use kenger_types::reason::code;
 use kenger_types::resource::{
     Kind, KindName, PUBLIC_KINDS, PublicKind, Resource, ResourceKey, ResourceName, Scope, Spec,
 };
-use kenger_types::route::Route;
-use kenger_types::{ErrorCode, Invalid, Revision};
+use kenger_types::review::{Change, Confirmed};
+use kenger_types::{ApiError, ErrorCode, Invalid, Revision};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{At, Authorized, Consistency, List, Namespaces, Result, openings, propose, read, role, split};
+use super::review::make;
+use super::{At, Authorized, Consistency, List, Namespaces, Result, Reviewed, read, role, split};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
@@ -63,30 +62,30 @@ pub(crate) async fn list(
 pub(crate) async fn batch(
     api: &Api,
     caller: &Authorized<role::Admin>,
-    request: ResourceBatch,
-) -> Result<At<ResourceBatchResult>> {
+    Change { request, mut terms }: Change<ResourceBatch>,
+) -> Result<At<Reviewed<ResourceBatchResult>>> {
     let writes = checked_writes(caller, &request)?;
 
-    let has_routes = writes.iter().any(|write| write.key.kind.as_str() == Route::NAME);
-    let command = Command::WriteResources { writes, create_namespaces: request.create_namespaces };
-    let turn =
-        if has_routes { Some(openings::check(api, &command, request.allow_open).await?) } else { None };
-    let Committed { revision, output } =
-        if request.dry_run { dry_run(api, command).await? } else { propose(api, caller, command).await? };
-    drop(turn);
+    // A script may move a route before the first deployment of its new service.
+    let confirmed =
+        terms.confirm.get_or_insert_with(|| Confirmed::from_iter([code::moves_to_missing_namespace]));
+    confirmed.allow_open(request.allow_open);
 
-    let Output::Resources(records) = output else { return Err(HttpError::unexpected(&output)) };
-    if !request.dry_run {
+    let command = Command::WriteResources { writes, create_namespaces: request.create_namespaces };
+    let made = make(api, caller, command, &terms).await?;
+    let Output::Resources(records) = &made.output else { return Err(HttpError::unexpected(&made.output)) };
+    if !terms.dry_run {
         let automatic = records.iter().filter(|record| is_auto_rollout_policy(record));
         split::follow_policies(api, &automatic.filter_map(|record| record.owner()).collect::<Vec<_>>()).await;
     }
 
-    let resources = records.iter().map(|record| record.view()).collect();
-    Ok(At::new(revision, ResourceBatchResult::new(revision, resources)))
+    let result =
+        ResourceBatchResult::new(made.revision, records.iter().map(|record| record.view()).collect());
+    Ok(made.respond(result))
 }
 
 /// Validates and authorizes the entries of a batch.
-pub(crate) fn checked_writes(caller: &Caller, batch: &ResourceBatch) -> Result<Vec<ResourceWrite>> {
+fn checked_writes(caller: &Caller, batch: &ResourceBatch) -> Result<Vec<ResourceWrite>> {
     check_size(batch.put.len() + batch.delete.len(), RESOURCE_BATCH_MAX_WRITES, "writes")?;
 
     let mut writes = Vec::new();
@@ -115,8 +114,11 @@ fn checked_write(
     spec: Option<&Spec>,
     if_revision: Option<Revision>,
 ) -> Result<ResourceWrite> {
+    // The key says more to people than the position, which `field` has for programs.
     let invalid = |field: &str, error: Invalid| {
-        HttpError::invalid(format!("{entry}.{field}"), format!("{key}: {error}"))
+        let mut error = ApiError::new(ErrorCode::InvalidArgument, format!("{key}: {error}"));
+        error.field = Some(format!("{entry}.{field}"));
+        HttpError::from(error)
     };
     let kind = PublicKind::find(key.kind.as_str()).map_err(|error| invalid("kind", error))?;
     let name = kind.canonical_name(&key.name).map_err(|error| invalid("name", error))?;
@@ -146,14 +148,4 @@ pub(super) fn check_size(size: usize, max: usize, unit: &str) -> Result<()> {
         return Err(HttpError::new(ErrorCode::PayloadTooLarge, message));
     }
     Ok(())
-}
-
-/// Applies a command to a copy of the current state.
-async fn dry_run(api: &Api, command: Command) -> Result<Committed> {
-    // A new cluster has no schema until then.
-    api.member().wait_for_first_revision().await;
-    let At { revision, value: state, .. } = read(api, Consistency::Linearizable).await?;
-
-    let proposal = Proposal::new(api.member().wall_clock().unix_ms(), command);
-    Ok(Committed { revision, output: Arc::unwrap_or_clone(state).apply(&proposal).result? })
 }

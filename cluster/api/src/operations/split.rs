@@ -5,19 +5,21 @@ use kenger_cluster::state::{Command, NamespaceKey};
 use kenger_types::api::{SplitClear, SplitSet};
 use kenger_types::limits::SPLIT_MAX_RULES;
 use kenger_types::log::THROTTLED;
+use kenger_types::review::Change;
 use kenger_types::split::OTHER_VERSIONS;
-use kenger_types::{ErrorCode, Namespace, NamespaceName, Share, Shares, parse};
+use kenger_types::{ErrorCode, Namespace, NamespaceName, Share, Shares, parse, reason};
 
 use super::versions::Versions;
-use super::{At, Authorized, Result, namespace, role};
+use super::{At, Authorized, Result, Reviewed, namespace, role};
 use crate::api::Api;
 use crate::error::HttpError;
 
 pub(crate) async fn set(
     api: &Api,
     caller: &Authorized<role::Admin>,
-    SplitSet { ns, shares, sticky, mut rules, if_revision }: SplitSet,
-) -> Result<At<Namespace>> {
+    Change { request, terms }: Change<SplitSet>,
+) -> Result<At<Reviewed<Namespace>>> {
+    let SplitSet { ns, shares, sticky, mut rules, if_revision } = request;
     caller.check(&ns)?;
     if let Some(count) = rules.as_ref().map(Vec::len).filter(|count| *count > SPLIT_MAX_RULES) {
         let message = format!("a split must have at most {SPLIT_MAX_RULES} rules, not {count}");
@@ -37,23 +39,25 @@ pub(crate) async fn set(
 
     state
         .check_versions(&ns, |check| check.split(&shares, rules.as_deref().unwrap_or_default()))
-        .map_err(|error| HttpError::new(ErrorCode::Conflict, error.to_string()))?;
+        .map_err(|error| HttpError::coded(ErrorCode::Conflict, error))?;
     if shares.of(OTHER_VERSIONS) == Share::ALL && has_auto_rollouts(&state, &ns) {
         return Err(must_hold_new_versions(&ns));
     }
 
     let key = NamespaceKey::Name(ns);
-    namespace::change(api, caller, Command::SetSplit { key, shares, sticky, rules, if_revision }).await
+    namespace::change(api, caller, Command::SetSplit { key, shares, sticky, rules, if_revision }, terms).await
 }
 
 pub(crate) async fn clear(
     api: &Api,
     caller: &Authorized<role::Admin>,
-    SplitClear { ns, if_revision }: SplitClear,
-) -> Result<At<Namespace>> {
+    Change { request: SplitClear { ns, if_revision }, terms }: Change<SplitClear>,
+) -> Result<At<Reviewed<Namespace>>> {
     caller.check(&ns)?;
     api.prepare_read(false).await?;
     let state = api.member().state();
+    let split = state.namespace(&ns).and_then(|namespace| namespace.split.as_ref());
+    let has_rules = split.is_some_and(|split| split.sticky.is_some() || !split.rules.is_empty());
     let held = state.namespace(&ns).filter(|_| has_auto_rollouts(&state, &ns));
 
     let key = NamespaceKey::Name(ns);
@@ -67,16 +71,15 @@ pub(crate) async fn clear(
         },
         None => Command::ClearSplit { key, if_revision },
     };
-    namespace::change(api, caller, command).await
+
+    let mut cleared = namespace::change(api, caller, command, terms).await?;
+    cleared.value.review.remarks.extend(has_rules.then(reason::drops_split_rules));
+    Ok(cleared)
 }
 
 /// Rejects a change that would give new versions requests before their automatic rollout.
 pub(super) fn must_hold_new_versions(ns: &NamespaceName) -> HttpError {
-    let message = format!(
-        "{ns:?} has automatic rollouts, so its split must name the stable version; to let all versions serve, run \
-         `kengerctl policy set {ns} --auto-rollout=false` first"
-    );
-    HttpError::new(ErrorCode::Conflict, message)
+    HttpError::coded(ErrorCode::Conflict, reason::split_needs_stable_version(ns))
 }
 
 /// Must be called after the policies of these namespaces have changed, and before that is acknowledged: a member that registers a

@@ -6,7 +6,6 @@ use kenger_cluster::TrustError;
 use kenger_cluster::state::{Command, ResourceWrite};
 use kenger_types::ErrorCode;
 use kenger_types::api::tls::{CLIENT_MEMORY_SECONDS, MemberTls, RecentClient, TlsChange, TlsStatus};
-use kenger_types::error::term;
 use kenger_types::trust::Pin;
 
 use super::{At, Authorized, Consistency, Result, current_state, propose, read, role};
@@ -94,7 +93,7 @@ async fn check_lockout(api: &Api, cause: &str, affected: fn(&MemberTls) -> &[Rec
     let conflict = |problem: String| {
         Err(HttpError::new(
             ErrorCode::Conflict,
-            format!("{problem}; see `kengerctl tls status`, {}", term::FORCE),
+            format!("{problem}; see `kengerctl tls status`, or use `force` (--force)"),
         ))
     };
     let members = reports(api).await;

@@ -6,11 +6,13 @@
 
 use std::sync::Arc;
 
-use kenger_cluster::state::{Command, NodeRecord, Rejection, State};
-use kenger_cluster::{Committed, ProposeError};
+use kenger_cluster::ProposeError;
+use kenger_cluster::state::{Command, NodeRecord, Output, State};
 use kenger_types::api::NodeAddress;
-use kenger_types::{Metadata, Revision, Weight, parse};
+use kenger_types::review::Terms;
+use kenger_types::{ErrorCode, Metadata, Reason, Revision, Weight, parse, reason};
 
+use super::review::{Made, make};
 use super::{Result, propose};
 use crate::access::Caller;
 use crate::api::Api;
@@ -21,14 +23,15 @@ const ATTEMPTS_MAX: usize = 8;
 /// A canary is raised up to the default weight. More than that describes the machine, whatever version it runs.
 const CANARY_WEIGHT_MAX: u16 = 100;
 
-/// Proposes the `command` for a weight and a condition. `find` returns the node that it changes.
-pub(super) async fn propose_weight(
+/// Makes the `command` for a weight and a condition. `find` returns the node that it changes.
+pub(super) async fn make_weight(
     api: &Api,
     caller: &Caller,
+    terms: &Terms,
     (weight, if_revision): (Option<Weight>, Option<Revision>),
     find: impl Fn(&State) -> Option<&Arc<NodeRecord>>,
     command: impl Fn(Option<Weight>, Option<Revision>) -> Command,
-) -> Result<Committed> {
+) -> Result<Made> {
     // An operator's 0 must hold even if the service declares 0 now and more later.
     if let Some(weight) = weight.filter(|weight| *weight > Weight::ZERO) {
         for _ in 0..ATTEMPTS_MAX {
@@ -38,13 +41,32 @@ pub(super) async fn propose_weight(
             let Some(node) = declaring else { break };
 
             // The service may declare another weight meanwhile, which the operator has not asked for.
-            match propose(api, caller, command(None, if_revision.or(Some(node.mod_revision)))).await {
-                Err(ProposeError::Rejected(Rejection::RevisionMismatch { .. })) if if_revision.is_none() => {}
-                result => return Ok(result?),
+            match make(api, caller, command(None, if_revision.or(Some(node.mod_revision))), terms).await {
+                Err(error) if error.error().error == ErrorCode::RevisionMismatch && if_revision.is_none() => {
+                }
+                result => return result,
             }
         }
     }
-    Ok(propose(api, caller, command(weight, if_revision)).await?)
+
+    let mut made = make(api, caller, command(weight, if_revision), terms).await?;
+    if let (Some(weight), Output::Node(node)) = (weight, &made.output) {
+        made.review.remarks.extend(describe_end(node, weight));
+    }
+    Ok(made)
+}
+
+/// Says when an operator's weight ends, unless it outlasts all restarts and versions.
+fn describe_end(node: &NodeRecord, weight: Weight) -> Option<Reason> {
+    let is_raised = weight > node.registered_weight;
+    match (version_of(&node.metadata), weight.get()) {
+        _ if node.is_static => None,
+        (_, 0) => Some(reason::zero_weight_ends()),
+        (_, weight) if weight > CANARY_WEIGHT_MAX => None,
+        (Some(_), weight) if is_raised => Some(reason::weight_ends_with_version(weight)),
+        (Some(_), weight) => Some(reason::weight_ends_with_lower_version(weight)),
+        (None, weight) => is_raised.then(|| reason::weight_ends_with_node(weight)),
+    }
 }
 
 /// Ends the raised weight of an earlier canary, before a node with this metadata and weight registers at its address. Returns the

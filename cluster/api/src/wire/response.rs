@@ -27,12 +27,17 @@ const LEADER_LAG_MS: HeaderName = HeaderName::from_static(header::LEADER_LAG_MS)
 
 /// `{"code": 0, "message": "ok", "data": …}`
 pub(crate) fn ok<T: Serialize>(data: T) -> Response {
+    whole(&Envelope::ok(data))
+}
+
+/// Returns a response whose whole body is this value.
+pub(crate) fn whole(value: &impl Serialize) -> Response {
     let mut body = Vec::with_capacity(256);
-    write_json(&Envelope::ok(data), &mut body);
+    write_json(value, &mut body);
     json(Body::from(body))
 }
 
-/// The same in chunks, for data that is an array between two pieces of JSON text.
+/// As [`ok`] in chunks, for data that is an array between two pieces of JSON text.
 pub(crate) fn ok_list<T: Serialize + Send + 'static>(
     before: &str,
     items: impl Iterator<Item = T> + Send + 'static,

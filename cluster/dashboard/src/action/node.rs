@@ -1,21 +1,17 @@
 //! The weight and the draining of a node.
 
 use kenger_types::api::{NodeDrain, NodeWeight, path};
-use kenger_types::standing::Standing;
-use kenger_types::{Node, NodeStatus, ServiceVersion, Weight};
+use kenger_types::{Node, Revision, Weight};
 use maud::html;
 
 use super::conflict::ConflictCheck;
-use super::forecast::version;
 use super::obstacle::Obstacle;
 use super::scope::{Dialog, Plan, Scope, words};
-use crate::model::ListedNode;
 
 impl Scope<'_> {
     pub(super) fn weight(&self) -> Option<Dialog> {
         let language = self.language;
-        let listed = self.node()?;
-        let node = &listed.node;
+        let node = self.node()?;
         let address = node.host.authority(node.port);
         let before = own_weight(node).get().to_string();
         let typed = self.fields.get("weight").unwrap_or(&before);
@@ -26,8 +22,7 @@ impl Scope<'_> {
             body.if_revision = Some(check.base());
             let command = words(["node", "weight", self.ns().as_str(), &address, &weight.get().to_string()]);
             Plan {
-                effects: vec![self.weight_effect(listed, weight), self.after_restart(weight)],
-                warnings: self.weight_warning(listed, weight, false).into_iter().collect(),
+                effects: vec![self.weight_effect(node, weight)],
                 has_conflict: check.has_conflict(),
                 ..Plan::new(path::NODE_WEIGHT, &body, command)
             }
@@ -42,58 +37,28 @@ impl Scope<'_> {
         Some(Dialog { title, fields, plan })
     }
 
-    fn weight_effect(&self, listed: &ListedNode, weight: Weight) -> String {
+    fn weight_effect(&self, node: &Node, weight: Weight) -> String {
         let language = self.language;
-        let ns = self.ns();
-        let node = &listed.node;
         let address = node.host.authority(node.port);
+        let before = own_weight(node);
 
-        if weight == Weight::ZERO {
-            return say!(
+        match weight {
+            Weight::ZERO => say!(
                 language,
                 "{address} gets no new requests, and finishes those in flight.",
                 "{address} 不再接收新请求，进行中的请求会处理完。"
-            );
-        }
-        if node.held {
-            return say!(
+            ),
+            _ => say!(
                 language,
-                "{address} gets no share of the requests, because the split has none for its version.",
-                "{address} 没有流量比例，因为流量划分没有给它的版本分配比例。"
-            );
+                "{address} has the weight {weight}; now it is {before}. Nodes that serve get requests in proportion to their weights.",
+                "{address} 的权重将为 {weight}（目前为 {before}）。可用节点按权重比例接收请求。"
+            ),
         }
-        if listed.is_down() || listed.is_not_serving || node.draining_weight.is_some() {
-            return say!(
-                language,
-                "{address} is not in normal service now. It gets its usual share once it is.",
-                "{address} 目前未正常提供服务，恢复后才会得到正常的流量比例。"
-            );
-        }
-        let [from, to] = [node.weight, weight]
-            .map(|weight| self.forecast(Some((node.id, weight))).of_node(language, node, weight));
-        say!(
-            language,
-            "{address} gets {to} of the requests to {ns}; now it is {from}.",
-            "{address} 将接收 {ns} {to} 的流量（目前为 {from}）。"
-        )
-    }
-
-    fn after_restart(&self, weight: Weight) -> String {
-        let text = if weight == Weight::ZERO {
-            self.language.of(
-                "The weight 0 ends when the service deregisters: its next registration gets requests.",
-                "服务注销后，权重 0 失效：下次注册后会接收请求。",
-            )
-        } else {
-            self.language.of("The weight stays when the service restarts.", "服务重启后权重保持不变。")
-        };
-        text.to_owned()
     }
 
     pub(super) fn drain(&self) -> Option<Dialog> {
         let language = self.language;
-        let listed = self.node()?;
-        let node = &listed.node;
+        let node = self.node()?;
         let address = node.host.authority(node.port);
 
         let effect = say!(
@@ -107,99 +72,58 @@ impl Scope<'_> {
                 "{address} is already draining.",
                 "{address} 已在排空中。"
             ))),
-            None => Ok(Plan {
-                effects: vec![effect],
-                warnings: self.weight_warning(listed, Weight::ZERO, true).into_iter().collect(),
-                ..self.drain_plan(node, true)
-            }),
+            None => Ok(Plan { effects: vec![effect], ..self.drain_plan(node, true, None) }),
         };
         Some(Dialog { title: say!(language, "Drain {address}", "排空 {address}"), fields: html! {}, plan })
     }
 
     pub(super) fn end_drain(&self) -> Option<Dialog> {
         let language = self.language;
-        let node = &self.node()?.node;
+        let node = self.node()?;
         let address = node.host.authority(node.port);
+        let weight = own_weight(node);
+        let seen = self.field("seen-weight").and_then(|seen| seen.parse().ok()).unwrap_or(weight);
 
-        let effect = say!(language, "{address} gets its weight back.", "{address} 将恢复原来的权重。");
+        let effect =
+            say!(language, "{address} has the weight {weight} again.", "{address} 的权重将恢复为 {weight}。");
+        let change = (seen != weight).then(|| {
+            say!(
+                language,
+                "Since you opened this, someone has changed the weight from {seen} to {weight}.",
+                "你打开之后，其他人把权重从 {seen} 改成了 {weight}。"
+            )
+        });
         let plan = match node.draining_weight {
-            Some(weight) => Ok(Plan {
+            Some(_) => Ok(Plan {
                 effects: vec![effect],
-                warnings: self.forecast(Some((node.id, weight))).risk_warning(language).into_iter().collect(),
-                ..self.drain_plan(node, false)
+                warnings: Vec::from_iter(change),
+                ..self.drain_plan(node, false, Some(node.mod_revision))
             }),
             None => {
                 Err(Obstacle::Notice(say!(language, "{address} is not draining.", "{address} 不在排空中。")))
             }
         };
+
         let title = say!(language, "End the draining of {address}", "取消排空 {address}");
-        Some(Dialog { title, fields: html! {}, plan })
+        Some(Dialog { title, fields: html! { input type="hidden" name="seen-weight" value=(seen); }, plan })
     }
 
-    fn drain_plan(&self, node: &Node, draining: bool) -> Plan {
+    fn drain_plan(&self, node: &Node, draining: bool, if_revision: Option<Revision>) -> Plan {
         let ns = self.ns();
         let mut command = words(["node", "drain", ns.as_str(), &node.host.authority(node.port)]);
         command.extend((!draining).then(|| "--undo".to_owned()));
 
-        let body = NodeDrain { draining, ..NodeDrain::new(ns.clone(), node.host.clone(), node.port, None) };
+        let body = NodeDrain {
+            draining,
+            if_revision,
+            ..NodeDrain::new(ns.clone(), node.host.clone(), node.port, None)
+        };
         Plan::new(path::NODE_DRAIN, &body, command)
     }
 
-    fn node(&self) -> Option<&ListedNode> {
+    fn node(&self) -> Option<&Node> {
         let address = self.field("node")?;
-        self.details.nodes.iter().find(|listed| listed.node.host.authority(listed.node.port) == address)
-    }
-
-    /// Returns a warning if the nodes that serve cannot take the requests after this change.
-    fn weight_warning(&self, listed: &ListedNode, weight: Weight, is_drain: bool) -> Option<String> {
-        let language = self.language;
-        let node = &listed.node;
-        let version = version(node);
-        let standing = |version: &ServiceVersion| self.details.standings.of(version.as_str());
-        if standing(&version) == Standing::Withheld || node.status == NodeStatus::Offline {
-            return None;
-        }
-
-        let after = self.forecast(Some((node.id, weight)));
-        let is_leaving = weight == Weight::ZERO && node.weight != weight;
-        let is_any_left = after
-            .serving
-            .weights
-            .iter()
-            .any(|(version, weight)| *weight > 0 && standing(version).may_serve());
-
-        if is_leaving && !is_any_left {
-            return Some(say!(
-                language,
-                "No other node can serve: requests will fail, unless a draining node still responds.",
-                "没有其他可用节点：除非排空中的节点仍能响应，否则请求将会失败。"
-            ));
-        }
-        // A node on standby matters only as the last one.
-        if node.held {
-            return None;
-        }
-        // A version on standby takes over from a node with weight 0, but not from one that is draining.
-        if is_drain && is_leaving && !after.is_served() {
-            return Some(say!(
-                language,
-                "No other node with a share can serve: this one keeps getting the requests until it stops.",
-                "有流量的版本没有其他可用节点：在它停止之前，请求仍会发给它。"
-            ));
-        }
-
-        let empties_version =
-            is_leaving && after.serving.weights.get(&version) == Some(&0) && !listed.is_down();
-        let version = version.label();
-        after.risk_warning(language).or_else(|| {
-            empties_version.then(|| {
-                say!(
-                    language,
-                    "No other node of {version} can take over: the other versions get its requests.",
-                    "{version} 没有其他可用节点：它的请求将由其他版本处理。"
-                )
-            })
-        })
+        self.details.nodes.iter().find(|node| node.host.authority(node.port) == address)
     }
 }
 

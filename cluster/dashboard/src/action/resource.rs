@@ -5,13 +5,12 @@ use kenger_types::api::{ResourceBatch, ResourceDelete, ResourcePut, path};
 use kenger_types::policy::Policy;
 use kenger_types::resource::{Kind, PublicKind, Resource, ResourceKey, Spec};
 use kenger_types::route::Route;
-use kenger_types::{Invalid, NamespaceName, Reason, Revision, parse};
+use kenger_types::{Invalid, NamespaceName, Revision, parse};
 use maud::{Markup, html};
 use serde_json::Value;
 
 use super::editor::Editor;
 use super::obstacle::Obstacle;
-use super::opening::Opening;
 use super::scope::{Dialog, Plan, words};
 use crate::diff::diff;
 
@@ -21,17 +20,9 @@ const POLICY_EXAMPLE: &str = "balance.method = \"least_requests\"\nrollout.auto 
 const NAMESPACE: &str = "namespace";
 const PASSWORD_HASH: &str = "password-hash";
 
-/// Describes the paths that a request would open.
-pub(super) type Loss<'a> = &'a dyn Fn(&ResourceBatch) -> Option<Reason>;
-
 impl Editor<'_> {
     /// Returns `None` if the route was deleted before the dialog opened.
-    pub(super) fn route(
-        &self,
-        found: Option<&Resource>,
-        has_namespace: &dyn Fn(&NamespaceName) -> bool,
-        loss: Loss<'_>,
-    ) -> Option<Dialog> {
+    pub(super) fn route(&self, found: Option<&Resource>) -> Option<Dialog> {
         let language = self.language;
         if self.is_gone(found.is_some()) {
             return None;
@@ -50,16 +41,7 @@ impl Editor<'_> {
             self.set_password(&mut spec)?;
             normalize_route(&mut spec)?;
             let name = route_name(self.name())?;
-            let (mut plan, spec) = self.put::<Route>(name.as_str(), current, spec, loss)?;
-            let missing = spec.reference().ok().flatten().filter(|name| !has_namespace(name));
-            plan.warnings.extend(missing.map(|name| {
-                say!(
-                    language,
-                    "The namespace {name} is created. Requests fail until a node registers in it.",
-                    "将创建命名空间 {name}。在有节点注册之前，请求会失败。"
-                )
-            }));
-            Ok(plan)
+            self.put::<Route>(name.as_str(), current, spec)
         });
 
         let fields = html! {
@@ -126,7 +108,7 @@ impl Editor<'_> {
         Err(Obstacle::Notice(missing.to_owned()))
     }
 
-    pub(super) fn delete_route(&self, route: &Resource, loss: Loss<'_>) -> Dialog {
+    pub(super) fn delete_route(&self, route: &Resource) -> Dialog {
         let language = self.language;
         let name = route.name.as_str();
         let mut batch = ResourceBatch::default();
@@ -143,7 +125,7 @@ impl Editor<'_> {
             warnings: vec![warning.to_owned()],
             diff: diff(language, &spec_lines(&route.spec.value()), ""),
             has_conflict: check.has_conflict(),
-            ..self.plan(batch, command, loss)
+            ..Plan::new(path::RESOURCE_BATCH, &batch, command)
         };
         Dialog {
             title: say!(language, "Delete the route {name}", "删除路由 {name}"),
@@ -152,13 +134,12 @@ impl Editor<'_> {
         }
     }
 
-    pub(super) fn policy(&self, name: &NamespaceName, current: Option<&Resource>, loss: Loss<'_>) -> Dialog {
+    pub(super) fn policy(&self, name: &NamespaceName, current: Option<&Resource>) -> Dialog {
         let language = self.language;
         let stored = current.map(|policy| spec_lines(&policy.spec.value())).unwrap_or_default();
         let text = self.typed("text", &stored);
 
-        let plan =
-            parse_toml(text).and_then(|spec| Ok(self.put::<Policy>(name.as_str(), current, spec, loss)?.0));
+        let plan = parse_toml(text).and_then(|spec| self.put::<Policy>(name.as_str(), current, spec));
         let fields = html! {
             (self.text_area(language.of("Policy (TOML)", "策略（TOML）"), text, POLICY_EXAMPLE))
             (self.conflict_check(revision(current)).input(language))
@@ -166,14 +147,8 @@ impl Editor<'_> {
         Dialog { title: say!(language, "Save the policy of {name}", "保存 {name} 的策略"), fields, plan }
     }
 
-    /// Validates a resource as the API does. Returns the plan, and the spec as it will be stored.
-    fn put<K: Kind>(
-        &self,
-        name: &str,
-        current: Option<&Resource>,
-        spec: Value,
-        loss: Loss<'_>,
-    ) -> Result<(Plan, Spec), Obstacle> {
+    /// The diff shows the spec as it will be stored.
+    fn put<K: Kind>(&self, name: &str, current: Option<&Resource>, spec: Value) -> Result<Plan, Obstacle> {
         let language = self.language;
         let (key, spec) = normalize::<K>(name, spec)?;
         let stored = current.map(|resource| resource.spec.clone()).unwrap_or_default();
@@ -197,15 +172,9 @@ impl Editor<'_> {
             diff: diff(language, &spec_lines(&stored.value()), &lines),
             input: Some(input),
             has_conflict: check.has_conflict(),
-            ..self.plan(batch, words(["apply", "-"]), loss)
+            ..Plan::new(path::RESOURCE_BATCH, &batch, words(["apply", "-"]))
         };
-        Ok((plan, spec))
-    }
-
-    fn plan(&self, mut batch: ResourceBatch, command: Vec<String>, loss: Loss<'_>) -> Plan {
-        let opening = loss(&batch).map(|loss| Opening::new(loss, self.fields));
-        batch.allow_open = Opening::allowed(opening.as_ref());
-        Plan { opening, ..Plan::new(path::RESOURCE_BATCH, &batch, command) }
+        Ok(plan)
     }
 }
 

@@ -4,14 +4,12 @@
 
 use kenger_types::api::{RolloutAccept, RolloutPromote, RolloutSelect, path};
 use kenger_types::rollout::{Rollout, RolloutState};
-use kenger_types::{Namespace, NamespaceName, Share};
+use kenger_types::{NamespaceName, Share};
 use maud::html;
 
-use super::forecast::Forecast;
 use super::obstacle::Obstacle;
 use super::scope::{Dialog, Plan, Scope, json, words};
 use crate::format::join;
-use crate::model::ListedNode;
 
 impl Scope<'_> {
     /// Changes the active rollout. `None`: there is none, or no such action.
@@ -55,13 +53,10 @@ impl Scope<'_> {
             ));
         }
 
-        let body = RolloutSelect { ns: ns.clone(), full: false };
+        let body = RolloutSelect::new(ns.clone(), Some(rollout.id));
         let plan = Plan { effects, ..Plan::new(path, &body, words(["rollout", name, ns.as_str()])) };
         let dialog = match name {
-            "promote" => {
-                let plan = Plan { warnings: self.promotion_warnings(), ..plan };
-                self.pin_step(title, self.promote_from_seen_step(plan, rollout), rollout)
-            }
+            "promote" => self.pin_step(title, self.promote_from_seen_step(plan, rollout), rollout),
             "resume" => self.pin_step(title, plan, rollout),
             _ => Dialog { title: title.to_owned(), fields: html! {}, plan: Ok(plan) },
         };
@@ -177,27 +172,6 @@ impl Scope<'_> {
         (title, effect)
     }
 
-    fn promotion_warnings(&self) -> Vec<String> {
-        let warning = |namespace: &Namespace, nodes: &[ListedNode]| {
-            let ns = &namespace.name;
-            let rollout = namespace.rollout.as_ref()?;
-            let new = rollout.to.label();
-
-            (Forecast::new(namespace, nodes, None).serving.weight(&rollout.to) == 0).then(|| {
-                say!(
-                    self.language,
-                    "In {ns}, {new} has no node that serves. Until it has one, its requests may fail.",
-                    "{ns} 的 {new} 没有可用节点。在它有可用节点之前，其请求可能会失败。"
-                )
-            })
-        };
-
-        let own = warning(&self.service.namespace, &self.details.nodes);
-        let others =
-            self.details.released_with.iter().filter_map(|(namespace, nodes)| warning(namespace, nodes));
-        own.into_iter().chain(others).collect()
-    }
-
     /// Accepts the paths that had changed when the dialog was opened. `None`: there are none.
     pub(super) fn accept(&self, changed: &[String]) -> Option<Dialog> {
         let language = self.language;
@@ -273,7 +247,10 @@ impl Scope<'_> {
     }
 }
 
-fn pin_rollout(dialog: Dialog, rollout: &Rollout) -> Dialog {
+fn pin_rollout(mut dialog: Dialog, rollout: &Rollout) -> Dialog {
+    if let Ok(plan) = &mut dialog.plan {
+        plan.command.push(format!("--rollout={}", rollout.id));
+    }
     let fields = html! { input type="hidden" name="rollout" value=(rollout.id); (dialog.fields) };
     Dialog { fields, ..dialog }
 }

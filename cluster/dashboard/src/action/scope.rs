@@ -1,56 +1,32 @@
 //! The data of an action, and what every action has.
 
-use kenger_types::api::RolloutRequest;
+use std::collections::BTreeMap;
+
 use kenger_types::policy::Policy;
-use kenger_types::standing::Standings;
-use kenger_types::version_check::VersionCheck;
-use kenger_types::{ApiError, Namespace, NamespaceName, Node, NodeId, ServiceVersion, Weight};
+use kenger_types::review::Confirmed;
+use kenger_types::{NamespaceName, Node, NodeStatus, ServiceVersion};
 use maud::Markup;
 use serde::Serialize;
+use serde_json::Value;
 
 use super::fields::Fields;
-use super::forecast::Forecast;
 use super::obstacle::Obstacle;
-use super::opening::Opening;
 use crate::language::Language;
-use crate::model::{ListedNode, Service};
-
-/// A namespace with its registered nodes.
-pub(super) type NamespaceNodes = (Namespace, Vec<ListedNode>);
+use crate::model::Service;
 
 /// What the actions on a namespace need to know besides its [`Service`].
-pub struct NamespaceDetails<'a> {
+#[derive(Default)]
+pub struct NamespaceDetails {
     /// All registered nodes.
-    pub nodes: Vec<ListedNode>,
-    /// The other namespaces of its active rollout.
-    pub released_with: Vec<NamespaceNodes>,
+    pub nodes: Vec<Node>,
     pub policy: Policy,
-    pub standings: Standings,
-    /// With automatic rollouts, the version that gets all requests if the split is removed.
-    pub stable: Option<ServiceVersion>,
-    /// Returns the error with which the API would reject the start of a rollout.
-    pub rollout_rejection: &'a dyn Fn(&RolloutRequest) -> Option<ApiError>,
-}
-
-#[cfg(test)]
-impl NamespaceDetails<'_> {
-    pub(crate) fn example(nodes: Vec<ListedNode>) -> Self {
-        Self {
-            nodes,
-            released_with: Vec::new(),
-            policy: Policy::default(),
-            standings: Standings::default(),
-            stable: None,
-            rollout_rejection: &|_| None,
-        }
-    }
 }
 
 /// The data that an action needs.
 pub(super) struct Scope<'a> {
     pub(super) language: Language,
     pub(super) service: &'a Service,
-    pub(super) details: &'a NamespaceDetails<'a>,
+    pub(super) details: &'a NamespaceDetails,
     pub(super) fields: &'a Fields,
 }
 
@@ -58,7 +34,7 @@ pub(super) struct Scope<'a> {
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) effects: Vec<String>,
-    /// Effects that can hurt.
+    /// What the viewer must read again if it changes, like the member's remarks.
     pub(super) warnings: Vec<String>,
     pub(super) diff: Markup,
     /// The words after `kengerctl`.
@@ -69,7 +45,6 @@ pub(super) struct Plan {
     pub(super) body: String,
     /// It would overwrite a later change, and the viewer has not agreed to that.
     pub(super) has_conflict: bool,
-    pub(super) opening: Option<Opening>,
 }
 
 impl Plan {
@@ -77,9 +52,11 @@ impl Plan {
         Self { command, path, body: json(body), ..Self::default() }
     }
 
-    /// Returns whether the viewer has yet to tick a box.
-    pub(super) fn needs_consent(&self) -> bool {
-        self.has_conflict || self.opening.as_ref().is_some_and(|opening| !opening.is_confirmed)
+    /// Returns the body with the field `confirm`.
+    pub(super) fn body_with(&self, confirmed: &Confirmed) -> String {
+        let mut body: Value = serde_json::from_str(&self.body).unwrap_or_default();
+        body["confirm"] = serde_json::json!(confirmed);
+        body.to_string()
     }
 }
 
@@ -99,20 +76,20 @@ impl Scope<'_> {
         self.fields.get(name).map(|value| value.trim()).filter(|value| !value.is_empty())
     }
 
-    pub(super) fn nodes(&self) -> impl Iterator<Item = &Node> {
-        self.details.nodes.iter().map(|listed| &listed.node)
+    /// Returns the total weight of each version's online nodes.
+    pub(super) fn weights(&self) -> BTreeMap<ServiceVersion, u64> {
+        let mut weights = BTreeMap::new();
+        for node in self.details.nodes.iter().filter(|node| node.status == NodeStatus::Online) {
+            *weights.entry(version(node)).or_default() += u64::from(node.weight.get());
+        }
+        weights
     }
+}
 
-    /// Returns the check that the API applies to the confirmed request.
-    pub(super) fn version_check(&self) -> VersionCheck<'_> {
-        let nodes = self.nodes().map(|node| (&node.metadata, node.status, node.weight));
-        VersionCheck::new(nodes, self.service.namespace.split.as_ref().map(|split| &split.shares))
-    }
-
-    /// `changed`: a node that has another weight.
-    pub(super) fn forecast(&self, changed: Option<(NodeId, Weight)>) -> Forecast<'_> {
-        Forecast::new(&self.service.namespace, &self.details.nodes, changed)
-    }
+/// Returns the version of a node.
+pub(super) fn version(node: &Node) -> ServiceVersion {
+    // A registered version is valid.
+    node.metadata.version().unwrap_or_default().parse().unwrap_or_else(|_| ServiceVersion::none())
 }
 
 pub(super) fn words<const N: usize>(words: [&str; N]) -> Vec<String> {

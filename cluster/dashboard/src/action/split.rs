@@ -1,11 +1,11 @@
 //! The split of a namespace.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use kenger_types::api::{SplitClear, SplitSet, path};
 use kenger_types::name::version_label;
 use kenger_types::split::OTHER_VERSIONS;
-use kenger_types::{Invalid, Node, NodeStatus, ServiceVersion, Share, Shares};
+use kenger_types::{Invalid, ServiceVersion, Share, Shares};
 use maud::html;
 
 use super::conflict::ConflictCheck;
@@ -32,7 +32,6 @@ impl Scope<'_> {
                 SplitSet { if_revision: Some(check.base()), ..SplitSet::new(ns.clone(), shares.clone()) };
             Plan {
                 effects: self.split_effects(&shares),
-                warnings: self.split_warnings(&shares),
                 has_conflict: check.has_conflict(),
                 ..Plan::new(path::SPLIT_SET, &body, command)
             }
@@ -77,75 +76,26 @@ impl Scope<'_> {
         effects
     }
 
-    /// Names the shares that no node serves.
-    fn split_warnings(&self, shares: &Shares) -> Vec<String> {
-        let language = self.language;
-        let after = self.forecast(None).with_shares(Some(shares));
-        let serving = after.serving.weights.iter().filter(|(_, weight)| **weight > 0);
-        let served: BTreeSet<_> =
-            serving.filter_map(|(version, _)| shares.position(version.as_str())).collect();
-        let receiving = shares.iter().enumerate().filter(|(_, (_, share))| *share > Share::NONE);
-        let (served, unserved): (Vec<_>, Vec<_>) =
-            receiving.partition(|(position, _)| served.contains(position));
-
-        if served.is_empty() {
-            return vec![say!(
-                language,
-                "No version with a share has a node that serves: requests may fail.",
-                "有流量的版本都没有可用节点：请求可能会失败。"
-            )];
-        }
-        if let Some(warning) = after.risk_warning(language) {
-            return vec![warning];
-        }
-
-        let warning = |(_, (version, share)): (usize, (&ServiceVersion, Share))| {
-            let version = label(language, version.as_str());
-            say!(
-                language,
-                "{version}: no node serves, so the other versions get this {share} for now.",
-                "{version}：没有可用节点，这 {share} 的流量暂时由其他版本处理。"
-            )
-        };
-        unserved.into_iter().map(warning).collect()
-    }
-
     pub(super) fn clear(&self) -> Dialog {
         let language = self.language;
         let ns = self.ns();
-        let stable_only =
-            self.details.stable.clone().and_then(|stable| Shares::with_rest(BTreeMap::new(), stable).ok());
-        let now = self.forecast(None);
-        let after = now.with_shares(stable_only.as_ref());
-
-        let mut effects = Vec::new();
-        if stable_only.is_some() {
-            effects.push(say!(
+        let effect = match self.details.policy.rollout.is_auto() {
+            true => say!(
                 language,
-                "{ns} has automatic rollouts, so all other versions stay on standby.",
-                "{ns} 启用了自动发布，因此其他版本都保持待命。"
-            ));
-        }
-        for version in after.versions().filter(|version| now.has_share(version)) {
-            let label = version.label();
-            effects.extend(after.of_version(language, version).map(|part| {
-                say!(language, "{label}: {part} of the requests to {ns}", "{label}：{ns} {part} 的流量")
-            }));
-        }
-
-        let mut warnings = after.release_warnings(language, &now);
-        warnings.extend(after.risk_warning(language));
-        let split = self.service.namespace.split.as_ref();
-        if split.is_some_and(|split| split.sticky.is_some() || !split.rules.is_empty()) {
-            let text = "The rules of the split, and its key for sticky users, are deleted, too.";
-            warnings.push(language.of(text, "流量划分的规则和用户粘性设置也会被删除。").to_owned());
-        }
+                "{ns} has automatic rollouts, so its stable version gets all requests, and the others stay on standby.",
+                "{ns} 启用了自动发布，因此稳定版本接收全部请求，其他版本保持待命。"
+            ),
+            false => say!(
+                language,
+                "All nodes of {ns} get requests by their weights, whatever their version.",
+                "{ns} 的所有节点不分版本，按权重接收请求。"
+            ),
+        };
 
         let check = self.split_check();
         let body = SplitClear { ns: ns.clone(), if_revision: Some(check.base()) };
         let plan = Plan {
-            effects,
-            warnings,
+            effects: vec![effect],
             has_conflict: check.has_conflict(),
             ..Plan::new(path::SPLIT_CLEAR, &body, words(["split", "clear", ns.as_str()]))
         };
@@ -210,21 +160,10 @@ impl Scope<'_> {
         }
 
         let others = version_of(OTHER_VERSIONS);
-        let shares = match has_others && !shares.contains_key(&others) {
+        Ok(match has_others && !shares.contains_key(&others) {
             true => Shares::with_rest(shares, others)?,
             false => shares.try_into()?,
-        };
-        self.version_check().split(&shares, &[])?;
-
-        let has_share = |node: &Node| shares.of(node.metadata.version().unwrap_or_default()) > Share::NONE;
-        if self.nodes().any(|node| node.status == NodeStatus::Online && has_share(node)) {
-            return Ok(shares);
-        }
-        Err(Obstacle::Mistake(say!(
-            language,
-            "No version with a share has a node online. Start a node first.",
-            "有流量的版本都没有在线节点。请先启动节点。"
-        )))
+        })
     }
 
     /// Returns the shares in percent: those of the split, or else by the weights of the nodes. Versions without one are empty.
@@ -238,7 +177,7 @@ impl Scope<'_> {
             return shares;
         }
 
-        let weights = self.forecast(None).serving.weights;
+        let weights = self.weights();
         let all: u64 = weights.values().sum();
         let percent = |weight: u64| (weight * 100).checked_div(all).unwrap_or_default();
         // The largest one gets what rounding leaves over.
@@ -267,42 +206,4 @@ fn version_of(name: &str) -> ServiceVersion {
 /// Returns a share without the sign `%`.
 pub(super) fn number(share: Share) -> String {
     share.to_string().trim_end_matches('%').to_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use kenger_types::rollout::RolloutState;
-    use serde_json::{from_value, json};
-
-    use super::*;
-    use crate::NamespaceDetails;
-    use crate::model::{example_node, example_rollout, example_service};
-
-    #[test]
-    fn removing_a_split_warns_of_a_version_that_has_lost_its_rollout() {
-        let details =
-            NamespaceDetails::example([1, 2, 3].map(|id| example_node(id, &format!("v{id}"))).into());
-        let split = json!({"shares": {"v1": 100, "v2": 0, "v3": 0}, "rules": [], "salt": 1});
-
-        for (state, text) in [
-            (RolloutState::RolledBack, "v2 failed and was rolled back, but will get 33"),
-            (RolloutState::Aborted, "The rollout of v2 was aborted"),
-            (RolloutState::Done, "v2, which has no share now"),
-        ] {
-            let mut service = example_service(Some(example_rollout(state)));
-            service.namespace.split = Some(Arc::new(from_value(split.clone()).unwrap()));
-            let scope = Scope {
-                language: Language::English,
-                service: &service,
-                details: &details,
-                fields: &BTreeMap::new(),
-            };
-
-            let warnings = scope.clear().plan.unwrap().warnings;
-            assert!(warnings[0].starts_with(text), "{warnings:?}");
-            assert!(warnings[1].starts_with("v3, which has no share now"), "{warnings:?}");
-        }
-    }
 }

@@ -1,24 +1,22 @@
 //! The start of a rollout.
 
-use std::cmp::{Ordering, Reverse};
+use std::cmp::Reverse;
 
+use kenger_types::ServiceVersion;
 use kenger_types::api::{RolloutRequest, path};
 use kenger_types::name::version_label;
 use kenger_types::rollout::{RolloutState, Steps};
-use kenger_types::split::OTHER_VERSIONS;
-use kenger_types::{ApiError, NodeStatus, ServiceVersion, Share};
 use maud::html;
 
 use super::conflict::ConflictCheck;
 use super::fields::digest;
-use super::forecast::{Forecast, version};
 use super::obstacle::Obstacle;
-use super::scope::{Dialog, Plan, Scope, words};
+use super::scope::{Dialog, Plan, Scope, version, words};
 use super::split::number;
 use crate::format::join;
 use crate::language::Language;
 
-/// The labels of the fields, which errors quote.
+/// The labels of the fields. Those with a flag name it, because the member's errors do.
 struct Labels {
     to: &'static str,
     from: &'static str,
@@ -31,20 +29,12 @@ impl Labels {
     fn new(language: Language) -> Self {
         Self {
             to: language.of("New version", "新版本"),
-            from: language.of("Replaces", "替换"),
+            from: language.of("Replaces (--from)", "替换（--from）"),
             steps: language.of("Steps in percent", "各阶段的百分比"),
-            manual: language.of("Begin each step manually", "手动推进每个阶段"),
-            again: language.of("Try a version again that has failed", "重试曾经失败的版本"),
+            manual: language.of("Begin each step manually (--manual)", "手动推进每个阶段（--manual）"),
+            again: language
+                .of("Try a version again that has failed (--again)", "重试曾经失败的版本（--again）"),
         }
-    }
-
-    /// Replaces the flags of `kengerctl` in a message of the API.
-    fn insert_into(&self, message: &str) -> String {
-        message
-            .replace("add `--again`", &format!("tick “{}”", self.again))
-            .replace("with `--from`", &format!("under “{}”", self.from))
-            .replace("`--manual`", &format!("“{}”", self.manual))
-            .replace("with `--replace`", "first")
     }
 }
 
@@ -83,8 +73,7 @@ impl Scope<'_> {
             } }
             (check.input(language))
         };
-        let plan =
-            self.start_request(from, &labels).and_then(|request| self.start_plan(request, &check, &labels));
+        let plan = self.start_request(from, &labels).and_then(|request| self.start_plan(request, &check));
         Dialog {
             title: say!(language, "Roll out a new version of {ns}", "发布 {ns} 的新版本"), fields, plan
         }
@@ -92,20 +81,25 @@ impl Scope<'_> {
 
     /// Returns the version with the most requests. Among equals, it is the winner of the last rollout, or else the oldest.
     fn old_version(&self) -> Option<ServiceVersion> {
-        // The registry counts failing nodes, too.
-        let online = self.details.nodes.iter().filter(|listed| listed.node.status == NodeStatus::Online);
-        let mut parts = Forecast::new(&self.service.namespace, online, None).registered.parts;
+        let weights = self.weights();
+        let split = self.service.namespace.split.as_ref();
+        let mut parts = split.map_or_else(|| weights.clone(), |split| split.shares.requests(&weights));
         parts.retain(|version, _| Some(version.label()) != self.field("to"));
-        let most = parts.values().copied().max_by(f64::total_cmp)?;
-        parts.retain(|_, part| most.total_cmp(part) == Ordering::Equal);
+        let most = parts.values().copied().max()?;
+        parts.retain(|_, part| *part == most);
 
         let last = self.service.namespace.rollout.as_ref();
         let winner = last.map(|last| if last.state == RolloutState::Done { &last.to } else { &last.from });
         // Nodes restart, so their age decides only if the names do not.
         let are_numbered = parts.keys().all(|version| numbers(version).is_some());
         parts.into_keys().min_by_key(|candidate| {
-            let first_node =
-                self.nodes().filter(|node| version(node) == *candidate).map(|node| node.id).min();
+            let first_node = self
+                .details
+                .nodes
+                .iter()
+                .filter(|node| version(node) == *candidate)
+                .map(|node| node.id)
+                .min();
             (Reverse(Some(candidate) == winner), numbers(candidate).filter(|_| are_numbered), first_node)
         })
     }
@@ -123,14 +117,6 @@ impl Scope<'_> {
         let invalid = |label| move |error| Obstacle::in_field(label, &error);
         let to = ServiceVersion::from_label(to).map_err(invalid(labels.to))?;
         let from = ServiceVersion::from_label(from).map_err(invalid(labels.from))?;
-        if from == to {
-            let new = to.label();
-            return Err(Obstacle::Mistake(say!(
-                language,
-                "{new} cannot replace itself.",
-                "{new} 不能替换自己。"
-            )));
-        }
 
         let mut request = RolloutRequest::new(self.ns().clone(), to);
         request.from = Some(from);
@@ -141,19 +127,7 @@ impl Scope<'_> {
         Ok(request)
     }
 
-    fn start_plan(
-        &self,
-        mut request: RolloutRequest,
-        check: &ConflictCheck,
-        labels: &Labels,
-    ) -> Result<Plan, Obstacle> {
-        if let Some(error) = (self.details.rollout_rejection)(&request) {
-            return Err(match &error.coded_message {
-                Some(reason) => Obstacle::Mistake(labels.insert_into(&self.language.reason(reason))),
-                None => Obstacle::Rejection(ApiError::new(error.error, labels.insert_into(&error.message))),
-            });
-        }
-
+    fn start_plan(&self, mut request: RolloutRequest, check: &ConflictCheck) -> Result<Plan, Obstacle> {
         let from = request.from.clone().unwrap_or_else(ServiceVersion::none);
         let mut effective = request.clone();
         effective.apply_defaults(|_| self.details.policy.rollout_defaults())?;
@@ -167,7 +141,6 @@ impl Scope<'_> {
         request.if_revision = Some(check.base());
         Ok(Plan {
             effects: self.start_effects(&from, &effective),
-            warnings: self.start_warning(&from, &request.to).into_iter().collect(),
             has_conflict: check.has_conflict(),
             ..Plan::new(path::ROLLOUT_START, &request, command)
         })
@@ -205,32 +178,6 @@ impl Scope<'_> {
             ));
         }
         effects
-    }
-
-    /// Names the other versions that lose their requests.
-    fn start_warning(&self, from: &ServiceVersion, to: &ServiceVersion) -> Option<String> {
-        let language = self.language;
-        let now = self.forecast(None);
-        let others =
-            now.versions().filter(|it| ![from, to].contains(it) && now.of_version(language, it).is_some());
-        let others: Vec<&str> = others.map(ServiceVersion::label).collect();
-
-        (!others.is_empty()).then(|| {
-            let others = join(language, others);
-            let split = self.service.namespace.split.as_ref();
-            match split.is_some_and(|split| split.shares.of(OTHER_VERSIONS) == Share::NONE) {
-                true => say!(
-                    language,
-                    "From now on, {others} gets no requests.",
-                    "从现在起，{others} 不再接收请求。"
-                ),
-                false => say!(
-                    language,
-                    "During the rollout, {others} gets no requests.",
-                    "发布期间，{others} 不接收请求。"
-                ),
-            }
-        })
     }
 
     /// Describes the settings that the dialog has no fields for.
@@ -293,11 +240,11 @@ mod tests {
             (["9876543", "1234567"], None, "9876543"),
             (["v1", "v2"], Some(RolloutState::Done), "v2"),
         ] {
-            let nodes = (1..).zip(versions).map(|(id, version)| example_node(id, version));
+            let nodes = (1..).zip(versions).map(|(id, version)| example_node(id, version).node);
             let scope = Scope {
                 language: Language::English,
                 service: &example_service(last.map(example_rollout)),
-                details: &NamespaceDetails::example(nodes.collect()),
+                details: &NamespaceDetails { nodes: nodes.collect(), ..NamespaceDetails::default() },
                 fields: &Fields::new(),
             };
             assert_eq!(scope.old_version().unwrap().as_str(), expected);

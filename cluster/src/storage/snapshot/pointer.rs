@@ -24,7 +24,7 @@ impl SnapshotPointer {
 
 /// Samples for the golden files.
 #[cfg(test)]
-pub(crate) fn samples() -> [crate::codec::golden::Sample; 9] {
+pub(crate) fn samples() -> [crate::codec::golden::Sample; 10] {
     use crate::codec::Kind;
     use crate::codec::golden::{Sample, log_id};
 
@@ -38,6 +38,7 @@ pub(crate) fn samples() -> [crate::codec::golden::Sample; 9] {
         Schema::V7,
         Schema::V8,
         Schema::V9,
+        Schema::V10,
     ]
     .map(|schema| {
         let pointer = SnapshotPointer {

@@ -147,6 +147,6 @@ fn check_release(namespace: &NamespaceRecord) -> Result<(), Rejection> {
         Some(other) => Err(Rejection::Rollout(format!(
             "{name:?} is being released together with {other:?}; end the rollout first, for example with `kengerctl rollout abort \
              {name}`"
-        ))),
+        ).into())),
     }
 }

@@ -14,7 +14,7 @@ use kenger_types::{NamespaceId, NodeStatus, Revision, ServiceVersion, Share, Sha
 
 use super::transition::{Transition, check_revision};
 use crate::command::{NamespaceKey, RolloutAction, RolloutReason, SeenRollout};
-use crate::outcome::{Output, Rejection};
+use crate::outcome::{Explanation, Output, Rejection};
 use crate::record::NamespaceRecord;
 use crate::schema::Schema;
 
@@ -35,8 +35,8 @@ pub(super) struct Plan<'a> {
     pub(super) is_rollback: bool,
 }
 
-fn reject(reason: String) -> Rejection {
-    Rejection::Rollout(reason)
+fn reject(reason: impl Into<Explanation>) -> Rejection {
+    Rejection::Rollout(reason.into())
 }
 
 impl Transition<'_> {
@@ -124,7 +124,7 @@ impl Transition<'_> {
         let replaced = namespace.active_rollout().map(|active| &active.from);
         let from = match service.from.as_ref().or(replaced) {
             Some(from) if *from == service.to => {
-                return Err(reject(format!("{} is the old and the new version", from.label())));
+                return Err(reject(reason::same_old_and_new(from.label())));
             }
             Some(from) => from.clone(),
             None => {
@@ -134,22 +134,16 @@ impl Transition<'_> {
                 match (others.next(), others.next()) {
                     (Some(only), None) => only.clone(),
                     (None, _) if requests.get(&service.to).is_some_and(|own| *own > 0) => {
-                        return Err(reject(format!(
-                            "{} gets all requests of {name:?} already",
-                            service.to.label()
-                        )));
+                        return Err(reject(reason::already_serves_all(service.to.label(), name)));
                     }
                     (None, _) => {
-                        return Err(reject(format!(
-                            "no node of another version gets requests in {name:?}, so there is nothing to replace; to start a new \
-                             service, register its nodes"
-                        )));
+                        return Err(reject(reason::nothing_to_replace(name)));
                     }
                     (Some(first), Some(second)) => {
-                        return Err(reject(format!(
-                            "{name:?} has nodes of several versions, such as {} and {}; say which one is replaced: `--from VERSION`",
+                        return Err(reject(reason::several_old_versions(
+                            name,
                             first.label(),
-                            second.label()
+                            second.label(),
                         )));
                     }
                 }
@@ -160,17 +154,10 @@ impl Transition<'_> {
             self.state.schema >= Schema::V4 && self.is_deployed_early(namespace, &from, &service.to);
         let rivals = requests.iter().filter(|(version, _)| !is_early || **version != service.to);
         match rivals.max_by_key(|(_, count)| **count) {
-            _ if own == 0 => Err(reject(format!(
-                "the old version {} gets no requests in {name:?}: none of its nodes is online, or it has no share; see `kengerctl node \
-                 list`",
-                from.label()
-            ))),
-            Some((largest, count)) if *count > own && replaced != Some(&from) => Err(reject(format!(
-                "{} would get all requests of {name:?} at once, although {} gets more now; to move them by hand, use `kengerctl split \
-                 set`",
-                from.label(),
-                largest.label()
-            ))),
+            _ if own == 0 => Err(reject(reason::old_version_idle(from.label(), name))),
+            Some((largest, count)) if *count > own && replaced != Some(&from) => {
+                Err(reject(reason::old_version_minor(from.label(), name, largest.label())))
+            }
             _ => Ok(from),
         }
     }
@@ -217,7 +204,7 @@ impl Transition<'_> {
             return Ok(Output::Namespace(before));
         }
         if active.is_none() {
-            return Err(reject(format!("{:?} has no rollout that is under way", before.name)));
+            return Err(reject(reason::no_active_rollout(&before.name)));
         }
         let advances = matches!(action, RolloutAction::Advance { .. } | RolloutAction::AdvanceToLast { .. });
         let release = self.release_of(&before);
@@ -229,8 +216,7 @@ impl Transition<'_> {
                 let mut online =
                     self.state.nodes_of(namespace.id).filter(|it| it.status == NodeStatus::Online);
                 if !online.any(|node| node.metadata.version().unwrap_or_default() == to.as_str()) {
-                    let (to, name) = (to.label(), &namespace.name);
-                    return Err(reject(format!("no node of {to} is online in {name:?}; start one first")));
+                    return Err(reject(reason::new_version_offline(to.label(), &namespace.name)));
                 }
             }
         }
@@ -358,35 +344,26 @@ fn check_names(services: &[Replacement]) -> Result<&Replacement, Rejection> {
 fn check_history(namespace: &NamespaceRecord, to: &ServiceVersion, plan: &Plan<'_>) -> Result<(), Rejection> {
     let name = &namespace.name;
     if to.as_str() == OTHER_VERSIONS {
-        return Err(reject(format!("{OTHER_VERSIONS:?} stands for all versions; name one")));
+        return Err(reject(reason::wildcard_version()));
     }
     if let Some(active) = namespace.active_rollout().filter(|active| active.from == *to) {
-        return Err(reject(format!(
-            "the rollout of {} replaces {}; to return to it, use `kengerctl rollout abort {name}`",
-            active.to.label(),
-            to.label()
-        )));
+        return Err(reject(reason::being_replaced(active.to.label(), to.label(), name)));
     }
     if let Some(active) = namespace.active_rollout().filter(|_| !plan.replace) {
-        return Err(reject(format!(
-            "{name:?} has a rollout of {} already; wait for its end, or abort it with `--replace`",
-            active.to.label()
-        )));
+        return Err(reject(reason::rollout_under_way(name, active.to.label())));
     }
     let last = namespace.rollouts.iter().rev().find(|rollout| rollout.to == *to);
-    let Some(Rollout { state, step, reason, .. }) = last.filter(|_| !plan.again).map(|last| &**last) else {
-        return Ok(());
-    };
+    let Some(last) = last.filter(|_| !plan.again) else { return Ok(()) };
     let is_held = namespace.split.as_ref().is_some_and(|split| split.shares.of(to.as_str()) == Share::NONE);
-    let failed = match state {
-        RolloutState::RolledBack => state.to_string(),
-        RolloutState::Aborted if *step > 0 => state.to_string(),
+    let outcome = match last.state {
+        RolloutState::RolledBack => reason::was_rolled_back(to.label()),
+        RolloutState::Aborted if last.step > 0 => reason::was_aborted(to.label()),
         // Later, an operator has returned to an earlier version.
-        RolloutState::Done if is_held => "replaced again".to_owned(),
+        RolloutState::Done if is_held => reason::was_replaced_again(to.label()),
         _ => return Ok(()),
     };
-    let because = if reason.is_empty() { String::new() } else { format!(" ({reason})") };
-    Err(reject(format!("{} was {failed}{because}; to try again, add `--again`", to.label())))
+    let outcome = namespace.rollout_reason(last).into_iter().fold(outcome, reason::with_cause);
+    Err(reject(reason::needs_again(outcome)))
 }
 
 /// Returns the rollout after an action.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kenger_types::split::{RequestKey, SplitRule};
-use kenger_types::{Revision, ServiceVersion, Shares, Split};
+use kenger_types::{Revision, ServiceVersion, Shares, Split, reason};
 
 use super::rollout::keep_held;
 use super::transition::{Transition, check_revision};
@@ -77,10 +77,8 @@ impl Transition<'_> {
         let before = self.find_namespace(key)?;
         check_revision(if_revision, before.mod_revision)?;
         if let Some(rollout) = before.active_rollout() {
-            let (name, to) = (&before.name, &rollout.to);
-            return Err(Rejection::Rollout(format!(
-                "the rollout of {to:?} decides about the split of {name:?}; end it first with `kengerctl rollout abort {name}`"
-            )));
+            let version = format!("{:?}", rollout.to);
+            return Err(Rejection::Rollout(reason::rollout_owns_split(version, &before.name).into()));
         }
         let split = change(before.split.as_deref(), self.revision);
         if before.split.as_deref() == split.as_ref() {

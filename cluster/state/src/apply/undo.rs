@@ -1,45 +1,43 @@
 //! Restores the values from before a revision, unless that would overwrite a later change.
 
 use kenger_types::api::NodeAddress;
-use kenger_types::{ConfigKey, Revision, Split};
+use kenger_types::{ConfigKey, Reason, Revision, Split, reason};
 
 use super::transition::Transition;
 use crate::audit::{Delta, Subject, Value};
 use crate::command::NamespaceKey;
-use crate::outcome::{Output, Rejection};
+use crate::outcome::{Explanation, Output, Rejection};
 use crate::resource::ResourceWrite;
 
 impl Transition<'_> {
     pub(super) fn undo(&mut self, revision: Revision) -> Result<Output, Rejection> {
-        let reject = |reason: String| Rejection::Undo { revision, reason };
+        let reject = |reason: Explanation| Rejection::Undo { revision, reason };
 
         let record = self.state.audit.at_revision(revision).cloned();
-        let record = record.ok_or_else(|| reject("it is not in the audit log".to_owned()))?;
-        let deltas = record.undoable_deltas().map_err(|reason| reject(reason.to_owned()))?;
-        self.check_unchanged(revision, &deltas).map_err(reject)?;
+        let record = record.ok_or_else(|| reject("it is not in the audit log".to_owned().into()))?;
+        let deltas = record.undoable_deltas().map_err(|reason| reject(reason.to_owned().into()))?;
+        self.check_unchanged(revision, &deltas).map_err(|reason| reject(reason.into()))?;
 
-        self.restore(&deltas).map_err(|rejection| reject(rejection.to_string()))
+        self.restore(&deltas).map_err(|rejection| {
+            reject(rejection.reason().map_or_else(|| rejection.to_string().into(), Explanation::from))
+        })
     }
 
-    fn check_unchanged(&self, revision: Revision, deltas: &[&Delta]) -> Result<(), String> {
+    fn check_unchanged(&self, revision: Revision, deltas: &[&Delta]) -> Result<(), Reason> {
         if let Some((record, delta)) = self.state.audit.conflict(revision, deltas) {
-            let what = match (record.undoes == Some(revision), &delta.after) {
-                (true, _) => "already undid it".to_owned(),
-                (false, Some(_)) => format!("changed {}", describe(delta)),
-                (false, None) => format!("deleted {}", describe(delta)),
-            };
-            return Err(format!(
-                "{} {what} in revision {}",
-                record.actor,
-                record.revision.unwrap_or_default()
-            ));
+            let later = record.revision.unwrap_or_default().0;
+            return Err(match (record.undoes == Some(revision), &delta.after) {
+                (true, _) => reason::already_undone(&record.actor, later),
+                (false, Some(_)) => reason::changed_later(&record.actor, describe(delta), later),
+                (false, None) => reason::deleted_later(&record.actor, describe(delta), later),
+            });
         }
 
         // Only a weight can change without an audit record: it may end when its node leaves.
         for delta in deltas {
             let current = self.state.value_of(&delta.target);
             if !delta.target.subject.is_same(current.as_ref(), delta.after.as_ref()) {
-                return Err(format!("{} was reset when the node deregistered or expired", describe(delta)));
+                return Err(reason::weight_was_reset(describe(delta)));
             }
         }
         Ok(())

@@ -4,12 +4,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use kenger_types::policy::Policy;
+use kenger_types::reason::{self, Reason};
 use kenger_types::resource::ResourceKey;
 use kenger_types::rollout::RolloutState;
 use kenger_types::split::OTHER_VERSIONS;
 use kenger_types::standing::Standings;
 use kenger_types::version_check::VersionCheck;
-use kenger_types::{Invalid, NamespaceId, NamespaceName, Node, NodeStatus, ServiceVersion};
+use kenger_types::{NamespaceId, NamespaceName, Node, NodeStatus, ServiceVersion};
 
 use super::State;
 use crate::record::NamespaceRecord;
@@ -76,12 +77,12 @@ impl State {
     pub fn check_versions(
         &self,
         ns: &NamespaceName,
-        check: impl FnOnce(&VersionCheck<'_>) -> Result<(), Invalid>,
-    ) -> Result<(), Invalid> {
+        check: impl FnOnce(&VersionCheck<'_>) -> Result<(), Reason>,
+    ) -> Result<(), Reason> {
         let Some(namespace) = self.namespace(ns) else { return Ok(()) };
 
         let nodes = self.nodes_of(namespace.id).map(|node| (&node.metadata, node.status, node.weight()));
         let current = namespace.split.as_ref().map(|split| &split.shares);
-        check(&VersionCheck::new(nodes, current)).map_err(|error| Invalid(format!("{ns}: {error}")))
+        check(&VersionCheck::new(nodes, current)).map_err(|error| reason::in_namespace(ns, error))
     }
 }

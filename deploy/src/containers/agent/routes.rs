@@ -1,10 +1,13 @@
-//! Creates the routes that labels name. It never changes or deletes one.
+//! Creates the routes that labels name. It never changes or deletes one, and takes no request from an operator's.
+//!
+//! Whether a route would open a restricted path is for the members to decide. A label confirms no hazard.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kenger_sdk::{Client, Error};
 use kenger_types::reason::{self, Reason};
+use kenger_types::review::{Confirmed, Terms};
 use kenger_types::route::{Route, RouteKey, namespaces_in_maintenance};
 use kenger_types::{NamespaceName, Revision};
 use tokio::time::Instant;
@@ -86,7 +89,7 @@ impl Routes {
                 None if was_deleted => Some("it was deleted".to_owned()),
                 None if has_lost_guard => Some(format!("the last route to {namespace} had restrictions")),
                 None if table.len() >= table_max => None,
-                None => match objection(claim, &table, &labelled) {
+                None => match objection(key, &table, &labelled) {
                     None => self.create(claim, &mut table).await?,
                     objection => objection,
                 },
@@ -130,11 +133,20 @@ impl Routes {
     /// Returns the registry's objection, if it has one.
     async fn create(&self, (key, namespace): &Claim, table: &mut Table) -> Result<Option<String>, Error> {
         let route = Route::to_namespace(namespace.clone());
-        match self.client.put_resource(&key.to_string(), &route, Some(Revision(0))).await {
-            Ok(_) => {
+        // A member that makes no checks rejects `confirm`, so it gets no route to a namespace with restrictions.
+        let terms = Terms::new(self.guarded.get().contains(namespace).then(Confirmed::default), false);
+        let name = key.to_string();
+        let put = async |client: &Client| client.put_resource(&name, &route, Some(Revision(0))).await;
+
+        match self.client.reviewed(&terms, put).await {
+            Ok((_, review)) => {
                 tracing::info!(route = %key, %namespace, "created a route");
+                review.remarks.iter().for_each(|remark| tracing::info!(route = %key, "{remark}"));
                 table.insert(key.clone(), route);
                 Ok(None)
+            }
+            Err(error) if !error.hazards().is_empty() => {
+                Ok(Some(Vec::from_iter(error.hazards().iter().map(|hazard| hazard.reason.text())).join("; ")))
             }
             Err(error @ Error::Refused { .. }) if !error.is_retryable() => Ok(Some(error.to_string())),
             Err(error) => Err(error),
@@ -156,14 +168,8 @@ fn bypassed<'a>((key, namespace): &Claim, table: &'a Table) -> BTreeMap<&'a Rout
     all.filter(|(_, route)| route.is_guard()).collect()
 }
 
-/// Returns why a new route would bypass an operator's.
-fn objection((key, namespace): &Claim, table: &Table, labelled: &BTreeSet<Claim>) -> Option<String> {
-    if let Some((other, _)) =
-        routes_to(namespace, table).find(|(other, route)| route.is_guard() && !is_below(other, key))
-    {
-        return Some(format!("it would bypass the restrictions of the route {other}"));
-    }
-
+/// Returns why a new route would take requests from an operator's.
+fn objection(key: &RouteKey, table: &Table, labelled: &BTreeSet<Claim>) -> Option<String> {
     let gives_way = |other: &RouteKey, route: &Route| {
         let is_fallback = other.host.as_str() == "*" && other.path.as_str() == "/" && other.host != key.host;
         let is_from_label = route.namespace.clone().is_some_and(|target| {
@@ -226,13 +232,11 @@ mod tests {
             ("a.test", "*", &closed, false, false),
             ("a.test/x", "*/admin", &closed, false, false),
             ("*.b.a.test", "*.a.test", &plain, false, false),
-            ("b.test", "a.test/admin", &own_closed, false, false),
-            ("inner@a.test", "a.test", &own_closed, false, false),
         ] {
             let key: RouteKey = existing.parse().unwrap();
             let table = [(key.clone(), serde_json::from_value(spec.clone()).unwrap())].into();
             let labelled = has_label.then(|| (key, "blog".parse().unwrap())).into_iter().collect();
-            let objection = objection(&(new.parse().unwrap(), "shop".parse().unwrap()), &table, &labelled);
+            let objection = objection(&new.parse().unwrap(), &table, &labelled);
             assert_eq!(objection.is_none(), is_allowed, "{new} beside {existing}: {objection:?}");
         }
     }

@@ -6,7 +6,7 @@ use clap::Args;
 use kenger_types::audit::Since;
 use kenger_types::{ConfigKey, NamespaceName, Revision};
 
-use super::values::{Stale, WaitOption};
+use super::values::{ChangeFlags, Stale, WaitOption};
 
 #[derive(Debug, Args)]
 pub(crate) struct HistoryArgs {
@@ -35,9 +35,8 @@ pub(crate) struct HistoryArgs {
 pub(crate) struct UndoArgs {
     /// Revision of the change, as `kengerctl history` shows it
     pub(crate) revision: Revision,
-    /// Do not ask before a path loses a password or an allow list
-    #[arg(short, long)]
-    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
     #[command(flatten)]
     pub(crate) wait: WaitOption,
 }

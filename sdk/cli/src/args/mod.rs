@@ -56,13 +56,15 @@ pub(crate) use namespace::{NsCommand, NsUpdateArgs};
 pub(crate) use node::{NodeCommand, NodeListArgs, NodeRegisterArgs, NodeUpdateArgs};
 pub(crate) use policy::{FieldChange, PolicyCommand, PolicySetArgs};
 pub(crate) use resource::{ApplyArgs, ApplyOptions, ExportArgs};
-pub(crate) use rollout::{RolloutCommand, RolloutPromoteArgs, RolloutStartArgs, ServiceTarget};
+pub(crate) use rollout::{
+    RolloutCommand, RolloutPromoteArgs, RolloutStartArgs, RolloutTarget, ServiceTarget,
+};
 pub(crate) use route::{HeaderFlags, LimitFlags, RouteCommand, RouteDeleteArgs, RouteListArgs, RouteSetArgs};
 pub(crate) use split::{SplitCommand, SplitSetArgs, StickyKey, VersionShare};
 pub(crate) use tls::TlsCommand;
 pub(crate) use token::{TokenCommand, TokenCreateArgs};
 use values::List;
-pub(crate) use values::{Address, OrDefault, Stale, WaitOption};
+pub(crate) use values::{Address, ChangeFlags, DryRun, OrDefault, Stale, WaitOption};
 use warnings::Warnings;
 pub(crate) use webhook::{WebhookCommand, WebhookSetArgs};
 

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use kenger_types::{Description, HealthPath, NamespaceName};
 
-use super::values::{Condition, Stale, WaitOption};
+use super::values::{ChangeFlags, Condition, DryRun, Stale, WaitOption};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NsCommand {
@@ -26,6 +26,8 @@ pub(crate) enum NsCommand {
         health_path: Option<HealthPath>,
         #[command(flatten)]
         wait: WaitOption,
+        #[command(flatten)]
+        dry_run: DryRun,
     },
     /// Change the given properties of a namespace
     Update(NsUpdateArgs),
@@ -38,9 +40,8 @@ pub(crate) enum NsCommand {
         condition: Condition,
         #[command(flatten)]
         wait: WaitOption,
-        /// Do not ask for confirmation if there are nodes
-        #[arg(short, long)]
-        yes: bool,
+        #[command(flatten)]
+        change: ChangeFlags,
     },
 }
 
@@ -63,4 +64,6 @@ pub(crate) struct NsUpdateArgs {
     pub(crate) condition: Condition,
     #[command(flatten)]
     pub(crate) wait: WaitOption,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
 }

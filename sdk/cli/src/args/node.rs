@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use kenger_sdk::Endpoint;
 use kenger_types::{HealthPath, NamespaceName, NodeStatus, TtlSeconds, Weight, Zone, parse};
 
-use super::values::{Address, Condition, List, OrDefault, Stale, WaitOption};
+use super::values::{Address, Condition, DryRun, List, OrDefault, Stale, WaitOption};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
@@ -34,6 +34,8 @@ Example: kengerctl node deregister web 192.0.2.17:8080")]
         address: Address,
         #[command(flatten)]
         condition: Condition,
+        #[command(flatten)]
+        dry_run: DryRun,
     },
     /// Set a node's share of traffic
     #[command(after_help = "\
@@ -57,6 +59,8 @@ Example: kengerctl node weight web 192.0.2.17:8080 10")]
         condition: Condition,
         #[command(flatten)]
         wait: WaitOption,
+        #[command(flatten)]
+        dry_run: DryRun,
     },
     /// Stop sending new requests to a node, and wait for its in-flight requests
     #[command(after_help = "\
@@ -75,6 +79,8 @@ Example: kengerctl node drain web 192.0.2.17:8080 --timeout 60s")]
         /// Send requests to the node again
         #[arg(long)]
         undo: bool,
+        #[command(flatten)]
+        dry_run: DryRun,
     },
     /// Change the given properties of a node
     Update(NodeUpdateArgs),
@@ -93,6 +99,8 @@ Example: kengerctl node drain web 192.0.2.17:8080 --timeout 60s")]
         /// Do not ask for confirmation if the node is online
         #[arg(short, long)]
         yes: bool,
+        #[command(flatten)]
+        dry_run: DryRun,
     },
 }
 
@@ -171,4 +179,6 @@ pub(crate) struct NodeUpdateArgs {
     pub(crate) condition: Condition,
     #[command(flatten)]
     pub(crate) wait: WaitOption,
+    #[command(flatten)]
+    pub(crate) dry_run: DryRun,
 }

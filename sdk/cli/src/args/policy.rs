@@ -10,7 +10,7 @@ use kenger_types::{HealthPath, Host, Invalid, NamespaceName, parse};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::values::{Condition, OrDefault, Switch, WaitOption, one_or_none};
+use super::values::{Condition, DryRun, OrDefault, Switch, WaitOption, one_or_none};
 use crate::error::CommandError;
 
 #[derive(Debug, Subcommand)]
@@ -32,6 +32,8 @@ pub(crate) enum PolicyCommand {
         condition: Condition,
         #[command(flatten)]
         wait: WaitOption,
+        #[command(flatten)]
+        dry_run: DryRun,
     },
 }
 
@@ -56,6 +58,8 @@ pub(crate) struct PolicySetArgs {
     pub(crate) condition: Condition,
     #[command(flatten)]
     pub(crate) wait: WaitOption,
+    #[command(flatten)]
+    pub(crate) dry_run: DryRun,
     #[command(flatten)]
     upstream: UpstreamFlags,
     #[command(flatten)]

@@ -6,7 +6,7 @@ use clap::Args;
 use kenger_types::resource::KindName;
 use kenger_types::{NamespaceName, parse};
 
-use super::values::{List, Stale, WaitOption};
+use super::values::{ChangeFlags, List, Stale, WaitOption};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -41,18 +41,14 @@ pub(crate) struct ApplyArgs {
 pub(crate) struct ApplyOptions {
     /// TOML or JSON file in the format of `export`, or - for standard input
     pub(crate) file: PathBuf,
-    /// Validate the file and show the differences, but change nothing
-    #[arg(long)]
-    pub(crate) dry_run: bool,
-    /// Delete resources that are not in the file
+    /// Delete resources that are not in the file; with an empty file, that is a hazard
     #[arg(long)]
     pub(crate) prune: bool,
     /// Prune only in these namespaces, separated by commas
     #[arg(long, requires = "prune", value_name = "NAME,…", value_parser = parse::list::<NamespaceName>)]
     pub(crate) prune_ns: Vec<List<NamespaceName>>,
-    /// Do not ask before opening a path that has a password or an allow list, pruning with an empty file, or moving a serving route to a new namespace
-    #[arg(short, long)]
-    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
     #[command(flatten)]
     pub(crate) wait: WaitOption,
 }

@@ -8,7 +8,7 @@ use kenger_types::rollout::Steps;
 use kenger_types::rollout_options::{AllowedChange, MetricQuery, PageText};
 use kenger_types::{HealthPath, Invalid, NamespaceName, Revision, ServiceVersion, parse};
 
-use super::values::{self, Condition, List, Stale, Switch, one_or_none};
+use super::values::{self, Condition, DryRun, List, Stale, Switch, one_or_none};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RolloutCommand {
@@ -33,16 +33,10 @@ pub(crate) enum RolloutCommand {
     },
     /// Pause a rollout at its current share; failures still roll it back
     #[command(after_help = "Example: kengerctl rollout pause web")]
-    Pause {
-        /// Name of the namespace
-        ns: NamespaceName,
-    },
+    Pause(RolloutTarget),
     /// Resume a paused rollout
     #[command(after_help = "Example: kengerctl rollout resume web")]
-    Resume {
-        /// Name of the namespace
-        ns: NamespaceName,
-    },
+    Resume(RolloutTarget),
     /// Advance to the next step now; in the last step, finish the rollout
     Promote(RolloutPromoteArgs),
     /// Accept the changed paths that block a rollout, such as moved or removed pages
@@ -50,18 +44,15 @@ pub(crate) enum RolloutCommand {
         after_help = "Examples:\n  kengerctl rollout accept web\n  kengerctl rollout accept web /old 'POST /orders/*'"
     )]
     Accept {
-        /// Name of the namespace
-        ns: NamespaceName,
+        #[command(flatten)]
+        target: RolloutTarget,
         /// Paths as `rollout status` names them, or examples such as /orders/17 [default: all changed paths]
         #[arg(value_name = "PATH")]
         paths: Vec<String>,
     },
     /// Abort a rollout, and return all traffic to the old version
     #[command(visible_alias = "rollback", after_help = "Example: kengerctl rollout abort web")]
-    Abort {
-        /// Name of the namespace
-        ns: NamespaceName,
-    },
+    Abort(RolloutTarget),
     /// List recent rollouts
     #[command(visible_alias = "ls", after_help = "Example: kengerctl rollout list web")]
     List {
@@ -70,6 +61,18 @@ pub(crate) enum RolloutCommand {
         #[command(flatten)]
         stale: Stale,
     },
+}
+
+/// The rollout that an action changes.
+#[derive(Debug, Args)]
+pub(crate) struct RolloutTarget {
+    /// Name of the namespace
+    pub(crate) ns: NamespaceName,
+    /// Fail unless the rollout has this id
+    #[arg(long, value_name = "ID")]
+    pub(crate) rollout: Option<Revision>,
+    #[command(flatten)]
+    pub(crate) dry_run: DryRun,
 }
 
 const PROMOTE_HELP: &str = "\
@@ -85,17 +88,14 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = PROMOTE_HELP)]
 pub(crate) struct RolloutPromoteArgs {
-    /// Name of the namespace
-    pub(crate) ns: NamespaceName,
+    #[command(flatten)]
+    pub(crate) target: RolloutTarget,
     /// Skip all steps but the last
     #[arg(long)]
     pub(crate) full: bool,
     /// End only this step; if it has already ended, succeed without a change
     #[arg(long, value_name = "STEP")]
     pub(crate) from_step: Option<u8>,
-    /// Fail unless the rollout has this id
-    #[arg(long, value_name = "ID")]
-    pub(crate) rollout: Option<Revision>,
 }
 
 const START_HELP: &str = "\
@@ -182,6 +182,8 @@ pub(crate) struct RolloutStartArgs {
     /// Wait for the end, as `rollout wait` does
     #[arg(long)]
     pub(crate) wait: bool,
+    #[command(flatten)]
+    pub(crate) dry_run: DryRun,
 }
 
 fn allowed_changes(text: &str) -> Result<List<AllowedChange>, Invalid> {

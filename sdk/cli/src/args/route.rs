@@ -7,7 +7,7 @@ use kenger_types::{ByteSize, Invalid, NamespaceName, parse};
 
 use super::resource::ApplyOptions;
 use super::route_access::AccessFlags;
-use super::values::{Condition, OrDefault, Stale, Switch, WaitOption, or_off};
+use super::values::{ChangeFlags, Condition, OrDefault, Stale, Switch, WaitOption, or_off};
 
 /// One year, the minimum for the browsers' preload list.
 const HSTS_DEFAULT_SECONDS: u32 = 365 * 86_400;
@@ -75,9 +75,8 @@ pub(crate) struct RouteListArgs {
 pub(crate) struct RouteDeleteArgs {
     #[command(flatten)]
     pub(crate) key: KeyArgs,
-    /// Do not ask before another route serves its paths without its password or allow list
-    #[arg(short, long)]
-    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
     #[command(flatten)]
     pub(crate) condition: Condition,
     #[command(flatten)]
@@ -124,9 +123,8 @@ pub(crate) struct RouteSetArgs {
     /// Reset all options that this command does not name
     #[arg(long)]
     pub(crate) replace: bool,
-    /// Do not ask before a path escapes a password or an allow list, or a serving route moves to a namespace that does not exist
-    #[arg(short, long)]
-    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
     #[command(flatten)]
     pub(crate) condition: Condition,
     #[command(flatten)]

@@ -5,7 +5,8 @@ use std::path::Path;
 
 use clap::Args;
 use kenger_types::address::Network;
-use kenger_types::route::{HeaderName, Restrictions, Route};
+use kenger_types::reason::code;
+use kenger_types::route::{HeaderName, Route};
 use kenger_types::{Invalid, parse};
 
 use super::values::{List, OrDefault, Switch, or_off};
@@ -35,12 +36,15 @@ pub(crate) struct AccessFlags {
 }
 
 impl AccessFlags {
-    /// Returns the restrictions whose flags have the value `off`.
-    pub(crate) fn turned_off(&self) -> Restrictions {
-        let mut off = Restrictions::default();
-        off.passwords = self.password_file.as_deref().is_some_and(|file| parse::is_keyword(file, "off"));
-        off.allow_from = matches!(self.allow_from[..], [OrDefault::Default]);
-        off
+    /// Returns the codes of the hazards that a flag with the value `off` asks for.
+    pub(crate) fn turned_off(&self) -> impl Iterator<Item = &'static str> {
+        let passwords = self.password_file.as_deref().is_some_and(|file| parse::is_keyword(file, "off"));
+        let networks = matches!(self.allow_from[..], [OrDefault::Default]);
+        let codes = [
+            passwords.then_some([code::loses_password, code::bypasses_password]),
+            networks.then_some([code::loses_allow_list, code::bypasses_allow_list]),
+        ];
+        codes.into_iter().flatten().flatten()
     }
 
     /// Reads the files, and returns a function that applies the flags to a route.

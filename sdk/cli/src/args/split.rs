@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use kenger_types::split::{RequestKey, SplitRule};
 use kenger_types::{Invalid, NamespaceName, ServiceVersion, Share, parse};
 
-use super::values::{self, Condition, List, Stale, WaitOption};
+use super::values::{self, ChangeFlags, Condition, List, Stale, WaitOption};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SplitCommand {
@@ -29,6 +29,8 @@ pub(crate) enum SplitCommand {
         condition: Condition,
         #[command(flatten)]
         wait: WaitOption,
+        #[command(flatten)]
+        change: ChangeFlags,
     },
 }
 
@@ -65,6 +67,8 @@ pub(crate) struct SplitSetArgs {
     pub(crate) condition: Condition,
     #[command(flatten)]
     pub(crate) wait: WaitOption,
+    #[command(flatten)]
+    pub(crate) change: ChangeFlags,
 }
 
 /// A version with its share; `None` is the rest.

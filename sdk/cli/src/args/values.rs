@@ -24,6 +24,30 @@ pub(crate) struct WaitOption {
     pub(crate) wait: bool,
 }
 
+/// The flag of a change that no hazard stops.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct DryRun {
+    /// Show the errors, hazards and remarks, and exit as the change would, but change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+/// The flags of a change that can have hazards.
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct ChangeFlags {
+    #[command(flatten)]
+    pub(crate) dry_run: DryRun,
+    /// Confirm all hazards of the change without asking
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+}
+
+impl From<DryRun> for ChangeFlags {
+    fn from(dry_run: DryRun) -> Self {
+        Self { dry_run, yes: false }
+    }
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct Stale {
     /// Accept stale data; works without a leader

@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 use kenger_sdk::{Client, HistoryQuery};
 use kenger_types::audit::{PAGE_DEFAULT_ENTRIES, PAGE_MAX_ENTRIES, Undo};
 
-use super::open_routes::Consent;
+use super::change::Change;
 use super::{consistency, gateway, remark_staleness};
 use crate::args::{HistoryArgs, UndoArgs};
 use crate::error::CommandError;
@@ -46,12 +46,13 @@ pub(super) async fn history(client: &Client, args: HistoryArgs, output: Output) 
 }
 
 pub(super) async fn undo(client: &Client, args: UndoArgs, output: Output) -> Result<(), CommandError> {
-    let send = async |allow_open| {
+    let change = Change::new(client, args.change, output);
+    let undo = async |client: &Client| {
         let mut request = Undo::new(args.revision);
-        request.allow_open = allow_open;
+        request.allow_open = change.allow_open();
         client.undo_with(&request).await
     };
-    let undone = Consent::new(args.yes, output).send(send).await?;
+    let undone = change.make(undo).await?;
     output.done(&undone, || {
         let changes = audit::changes(&undone.changes, output.is_wide());
         format!("revision {} undone (revision {})\n{changes}", args.revision, undone.revision)

@@ -1,23 +1,25 @@
 //! The command `ns`.
 
-use kenger_sdk::{Client, Consistency};
+use kenger_sdk::Client;
 use kenger_types::api::{NamespaceAdd, NamespaceDelete, NamespaceUpdate};
 use kenger_types::{Namespace, NamespaceName, Revision};
 use serde_json::json;
 
+use super::change::Change;
 use super::{consistency, gateway, remark_staleness};
-use crate::args::{NsCommand, NsUpdateArgs};
+use crate::args::{ChangeFlags, NsCommand, NsUpdateArgs};
 use crate::clock;
-use crate::confirm::confirm;
 use crate::error::CommandError;
-use crate::output::{Output, Table, count, since};
+use crate::output::{Output, Table, since};
 
 pub(super) async fn run(client: &Client, command: NsCommand, output: Output) -> Result<(), CommandError> {
     match command {
         NsCommand::List { stale } => list(client, stale.stale, output).await,
-        NsCommand::Add { name, description, health_path, wait } => {
+        NsCommand::Add { name, description, health_path, wait, dry_run } => {
             let body = NamespaceAdd { description, health_path, ..NamespaceAdd::new(name) };
-            let added = client.add_namespace(&body).await?;
+            let added = Change::new(client, dry_run, output)
+                .make(async |client| client.add_namespace(&body).await)
+                .await?;
             output.done(&added, || {
                 format!("namespace {:?} added (revision {})", added.name, added.mod_revision)
             })?;
@@ -28,8 +30,8 @@ pub(super) async fn run(client: &Client, command: NsCommand, output: Output) -> 
             update(client, args, output).await?;
             gateway::confirm(client, wait, &name, output).await
         }
-        NsCommand::Delete { name, condition, wait, yes } => {
-            delete(client, name.clone(), condition.if_revision, yes, output).await?;
+        NsCommand::Delete { name, condition, wait, change } => {
+            delete(client, name.clone(), condition.if_revision, change, output).await?;
             gateway::confirm(client, wait, &name, output).await
         }
     }
@@ -70,7 +72,7 @@ fn text(namespaces: &[Namespace], wide: bool) -> String {
 }
 
 async fn update(client: &Client, args: NsUpdateArgs, output: Output) -> Result<(), CommandError> {
-    let NsUpdateArgs { name, rename, description, health_path, condition, wait: _ } = args;
+    let NsUpdateArgs { name, rename, description, health_path, condition, wait: _, change } = args;
     let body = NamespaceUpdate {
         name: Some(name.clone()),
         new_name: rename,
@@ -79,7 +81,8 @@ async fn update(client: &Client, args: NsUpdateArgs, output: Output) -> Result<(
         if_revision: condition.if_revision,
         ..NamespaceUpdate::default()
     };
-    let updated = client.update_namespace(&body).await?;
+    let updated =
+        Change::new(client, change, output).make(async |client| client.update_namespace(&body).await).await?;
     output.done(&updated, || match updated.name == name {
         true => format!("namespace {name:?} updated (revision {})", updated.mod_revision),
         false => {
@@ -92,21 +95,14 @@ async fn delete(
     client: &Client,
     name: NamespaceName,
     if_revision: Option<Revision>,
-    yes: bool,
+    flags: ChangeFlags,
     output: Output,
 ) -> Result<(), CommandError> {
-    if !yes {
-        let all = client.namespaces(Consistency::Linearizable).await?.data;
-        let found = all.iter().find(|namespace| namespace.name == name);
-        let namespace =
-            found.ok_or_else(|| CommandError::NotFound(format!("there is no namespace {name:?}")))?;
-        let (nodes, online) = (namespace.node_count.unwrap_or(0), namespace.online_count.unwrap_or(0));
-        if nodes > 0 {
-            let fact = format!("namespace {name:?} has {}, {online} online", count(nodes, "node"));
-            confirm(&fact, "delete it with all of them", yes)?;
-        }
-    }
     let body = NamespaceDelete { name: Some(name.clone()), if_revision, ..NamespaceDelete::default() };
-    client.delete_namespace(&body).await?;
+    match Change::new(client, flags, output).make(async |client| client.delete_namespace(&body).await).await {
+        // Scripts know this case by the exit code of a missing `--yes`.
+        Err(hazards @ CommandError::Hazards(_)) => return Err(CommandError::Usage(hazards.message())),
+        other => other?,
+    }
     output.done(&json!({ "name": name }), || format!("namespace {name:?} deleted"))
 }

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use kenger_sdk::{Client, Error};
+use kenger_sdk::Client;
 use kenger_types::policy::Policy;
 use kenger_types::resource::{Descriptor, Kind};
 use kenger_types::{NamespaceName, Revision};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use super::change::Change;
 use super::{find_namespace, gateway, retry_on_conflict};
 use crate::args::{FieldChange, PolicyCommand, PolicySetArgs};
 use crate::error::CommandError;
@@ -42,9 +43,12 @@ pub(super) async fn run(client: &Client, command: PolicyCommand, output: Output)
     match command {
         PolicyCommand::Set(args) => set(client, &args, output).await,
         PolicyCommand::Show { ns } => show(client, ns, output).await,
-        PolicyCommand::Clear { ns, condition, wait } => {
+        PolicyCommand::Clear { ns, condition, wait, dry_run } => {
             find_namespace(client, &ns, false).await?;
-            let revision = client.delete_resource::<Policy>(ns.as_str(), condition.if_revision).await?;
+            let delete = async |client: &Client| {
+                client.delete_resource::<Policy>(ns.as_str(), condition.if_revision).await
+            };
+            let revision = Change::new(client, dry_run, output).make(delete).await?;
             report(&ns, &PolicyFields::default(), revision, output)?;
             gateway::confirm(client, wait, &ns, output).await
         }
@@ -56,8 +60,10 @@ async fn set(client: &Client, args: &PolicySetArgs, output: Output) -> Result<()
     let if_revision = args.condition.if_revision;
     find_namespace(client, &args.ns, false).await?;
 
-    let (policy, revision) =
-        retry_on_conflict(if_revision, || update(client, &args.ns, &changes, if_revision)).await?;
+    let update = async |client: &Client| {
+        retry_on_conflict(if_revision, || update(client, &args.ns, &changes, if_revision)).await
+    };
+    let (policy, revision) = Change::new(client, args.dry_run, output).make(update).await?;
 
     report(&args.ns, &policy, revision, output)?;
     gateway::confirm(client, args.wait, &args.ns, output).await
@@ -78,22 +84,9 @@ async fn update(
     let if_revision = if_revision.or(Some(mod_revision));
     let revision = match policy.0.is_empty() {
         true => client.delete_resource::<Policy>(ns.as_str(), if_revision).await?,
-        false => client
-            .put_resource(ns.as_str(), &policy, if_revision)
-            .await
-            .map_err(|error| without_position(error, ns))?,
+        false => client.put_resource(ns.as_str(), &policy, if_revision).await?,
     };
     Ok((policy, revision))
-}
-
-/// Removes the policy's position in the request and its name, so that the message begins with the invalid field.
-fn without_position(mut failure: Error, ns: &NamespaceName) -> Error {
-    if let Error::Refused { error, .. } = &mut failure
-        && let Some(field) = &error.field
-    {
-        error.message = error.message.replacen(&format!("{field}: {} {ns:?}: ", Policy::NAME), "", 1);
-    }
-    failure
 }
 
 fn report(

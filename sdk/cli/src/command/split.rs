@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_sdk::{Client, Consistency, NodeQuery};
 use kenger_types::api::{SplitClear, SplitSet};
-use kenger_types::name::version_label;
 use kenger_types::split::OTHER_VERSIONS;
 use kenger_types::{Namespace, NamespaceName, Node, NodeStatus, ServiceVersion, Share, Shares, Split};
 use serde::Serialize;
 
+use super::change::Change;
 use super::{consistency, expect_namespace, gateway, remark_staleness};
 use crate::args::{SplitCommand, SplitSetArgs, StickyKey, VersionShare};
 use crate::error::CommandError;
@@ -18,10 +18,11 @@ pub(super) async fn run(client: &Client, command: SplitCommand, output: Output) 
     match command {
         SplitCommand::Set(args) => set(client, args, output).await,
         SplitCommand::Show { ns, stale } => show(client, ns, stale.stale, output).await,
-        SplitCommand::Clear { ns, condition, wait } => {
-            let nodes = client.nodes(&NodeQuery { ns: Some(ns.clone()), ..NodeQuery::default() }).await?.data;
+        SplitCommand::Clear { ns, condition, wait, change } => {
             let body = SplitClear { if_revision: condition.if_revision, ..SplitClear::new(ns) };
-            let cleared = client.clear_split(&body).await?;
+            let cleared = Change::new(client, change, output)
+                .make(async |client| client.clear_split(&body).await)
+                .await?;
             output.done(&cleared, || {
                 let revision = cleared.mod_revision;
                 let name = &cleared.name;
@@ -32,52 +33,24 @@ pub(super) async fn run(client: &Client, command: SplitCommand, output: Output) 
                     None => format!("all nodes of {name:?} get requests by their weights (revision {revision})"),
                 }
             })?;
-            let held = nodes.iter().filter(|node| node.held && node.status == NodeStatus::Online);
-            let released: BTreeSet<_> = held.filter_map(|node| node.metadata.version()).collect();
-            if cleared.split.is_none() && !released.is_empty() {
-                let versions = released.into_iter().collect::<Vec<_>>().join(", ");
-                output.remark(&format!(
-                    "nodes of versions that were on standby get requests again: {versions}"
-                ));
-            }
             gateway::confirm(client, wait, &body.ns, output).await
         }
     }
 }
 
 async fn set(client: &Client, args: SplitSetArgs, output: Output) -> Result<(), CommandError> {
-    let SplitSetArgs { ns, shares, sticky, rules, no_rules, condition, wait } = args;
+    let SplitSetArgs { ns, shares, sticky, rules, no_rules, condition, wait, change } = args;
     let body = SplitSet {
         sticky: sticky.map(|StickyKey(key)| key),
         rules: (no_rules || !rules.is_empty()).then_some(rules),
         if_revision: condition.if_revision,
         ..SplitSet::new(ns, complete(shares.concat())?)
     };
-    check_nodes(client, &body).await?;
-    let changed = client.set_split(&body).await?;
+    let changed =
+        Change::new(client, change, output).make(async |client| client.set_split(&body).await).await?;
     let state = SplitState::fetch(client, changed, Consistency::Linearizable).await?;
     output.done(&state, || state.text().trim_end().to_owned())?;
-    state.warn(output);
     gateway::confirm(client, wait, &body.ns, output).await
-}
-
-/// Fails if no node belongs to a version with a share: requests would fail, or go to a fallback.
-async fn check_nodes(client: &Client, body: &SplitSet) -> Result<(), CommandError> {
-    let query =
-        NodeQuery { ns: Some(body.ns.clone()), status: Some(NodeStatus::Online), ..NodeQuery::default() };
-    let nodes = client.nodes(&query).await?.data;
-    let has_share = |node: &Node| body.shares.of(node.metadata.version().unwrap_or_default()) > Share::NONE;
-    if nodes.is_empty() || nodes.iter().any(has_share) {
-        return Ok(());
-    }
-    let online: BTreeSet<_> =
-        nodes.iter().map(|node| version_label(node.metadata.version().unwrap_or_default())).collect();
-    Err(CommandError::Conflict(format!(
-        "no version with a share has a node online in {:?}; start a node first, or correct the version \
-         (online: {})",
-        body.ns,
-        Vec::from_iter(online).join(", ")
-    )))
 }
 
 /// Gives the version without a share the rest.
@@ -179,26 +152,6 @@ impl SplitState {
         let sticky = self.split.sticky.iter().map(|key| format!("sticky: {key}\n"));
         let rules = self.split.rules.iter().map(|rule| format!("rule: {rule}\n"));
         table.render() + &sticky.chain(rules).collect::<String>()
-    }
-
-    /// Reports shares and rules that have no effect, because their version has no nodes.
-    fn warn(&self, output: Output) {
-        for VersionState { version, share, online, .. } in &self.versions {
-            let has_share = share.is_some_and(|share| share > Share::NONE);
-            if has_share && *online == 0 && version.as_str() != OTHER_VERSIONS {
-                output.remark(&format!(
-                    "no node of version {version:?} is online; until then, the others get its share"
-                ));
-            }
-        }
-        for rule in &self.split.rules {
-            if !self.versions.iter().any(|state| state.version == rule.version && state.online > 0) {
-                let version = &rule.version;
-                output.remark(&format!(
-                    "the rule {rule} has no effect until a node of version {version:?} is online"
-                ));
-            }
-        }
     }
 }
 

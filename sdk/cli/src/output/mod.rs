@@ -204,7 +204,7 @@ pub(crate) fn set_program(name: &str) {
 
 /// Writes an error with its hint to standard error.
 pub(crate) fn print_error(error: &CommandError) {
-    if matches!(error, CommandError::OutputClosed) {
+    if matches!(error, CommandError::OutputClosed | CommandError::DryRun) {
         return;
     }
     note(&format!("error: {}", error.message()));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use http::StatusCode;
 use http::header::{ETAG, HeaderMap};
 use kenger_types::api::header;
+use kenger_types::review::Hazard;
 use kenger_types::{ApiError, ErrorCode, Reason, Revision};
 use serde::Deserialize;
 
@@ -84,6 +85,8 @@ struct ErrorBody {
     field: Option<String>,
     #[serde(default)]
     coded_message: Option<Box<Reason>>,
+    #[serde(default)]
+    hazards: Box<[Hazard]>,
 }
 
 /// Returns `Ok` for successful responses.
@@ -100,11 +103,12 @@ pub(crate) fn check_response(status: StatusCode, body: &[u8]) -> Result<(), Atte
             AttemptError::Unknown(code, text)
         }
         _ => match error {
-            Some(ErrorBody { field, coded_message, .. }) => {
+            Some(ErrorBody { field, coded_message, hazards, .. }) => {
                 let code = code.unwrap_or_else(|| general_code(status));
                 let mut error = ApiError::new(code, text);
                 error.field = field;
                 error.coded_message = coded_message;
+                error.hazards = hazards;
                 AttemptError::Refused(error)
             }
             None => AttemptError::Unexpected(text),

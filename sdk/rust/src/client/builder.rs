@@ -177,6 +177,7 @@ impl ClientBuilder {
             attempt_timeout: self.attempt_timeout,
             retries_soon: false,
             reason: None,
+            negotiation: None,
         };
 
         if let Some(path) = self.members_file {

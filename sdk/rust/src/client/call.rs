@@ -159,13 +159,19 @@ impl Client {
         if let Some((name, value)) = &call.header {
             request = request.header(name, value);
         }
+        let negotiation = self.negotiation.as_ref().filter(|_| call.body.is_some());
         if let Some(body) = &call.body {
-            request = request.header(CONTENT_TYPE, "application/json").body(body.clone());
+            let body = negotiation.map_or_else(|| body.clone(), |negotiation| negotiation.add_terms(body));
+            request = request.header(CONTENT_TYPE, "application/json").body(body);
         }
         match tokio::time::timeout(timeout, exchange(self.transport(), self.add_reason(request), progress))
             .await
         {
-            Ok(Ok(raw)) => check_response(raw.status, &raw.body).map(|()| raw),
+            Ok(Ok(raw)) => {
+                check_response(raw.status, &raw.body)?;
+                negotiation.inspect(|negotiation| negotiation.record(&raw.body));
+                Ok(raw)
+            }
             Ok(Err(error)) => Err(error.into()),
             Err(_) => Err(no_response(timeout)),
         }

@@ -19,6 +19,7 @@ mod nodes;
 mod probe;
 mod progress;
 mod resources;
+mod review;
 mod rollouts;
 mod sync;
 mod tls;
@@ -58,6 +59,8 @@ pub struct Client {
     retries_soon: bool,
     /// See [`Client::with_reason`].
     reason: Option<HeaderValue>,
+    /// See [`Client::reviewed`].
+    negotiation: Option<Arc<review::Negotiation>>,
 }
 
 struct Inner {

@@ -25,7 +25,8 @@ pub struct ResourceBatch {
     pub delete: Vec<ResourceDelete>,
     /// Create missing namespaces instead of rejecting their resources.
     pub create_namespaces: bool,
-    /// Run all checks, but change nothing.
+    /// Run all checks, but change nothing. Members read it as [`Terms::dry_run`](crate::review::Terms::dry_run).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
     /// Confirms that paths may be served without these restrictions of their routes.
     #[serde(skip_serializing_if = "Restrictions::is_empty")]

@@ -39,6 +39,16 @@ pub struct RolloutSelect {
     /// Only for `promote`: skip all steps but the last.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub full: bool,
+    /// If set, the request is rejected unless the active rollout has this id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<Revision>,
+}
+
+impl RolloutSelect {
+    /// Selects the active rollout, if it has this id, or whichever it is.
+    pub const fn new(ns: NamespaceName, rollout: Option<Revision>) -> Self {
+        Self { ns, full: false, rollout }
+    }
 }
 
 /// Body of `rollout/promote`. With `from_step`, the request is idempotent, so a retry cannot skip a step.

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use super::catalog::{Entry, Kind, code, entries, verbatim};
+use super::catalog::{Entry, Kind, changes, code, entries, verbatim};
 use super::value::{Argument, Reason};
 
 /// Part of the reason of a rollout that is blocked for capacity.
@@ -24,7 +24,10 @@ static PATTERNS: LazyLock<Vec<&Entry>> = LazyLock::new(|| {
         entry.english.split('{').map(|piece| piece.split_once('}').map_or(piece, |(_, it)| it).len()).sum()
     };
 
-    let mut patterns: Vec<_> = entries().filter(|entry| entry.code != code::verbatim).collect();
+    // What members say about a change was never stored.
+    let is_about_change = |entry: &Entry| changes::ENTRIES.iter().any(|it| it.code == entry.code);
+    let mut patterns: Vec<_> =
+        entries().filter(|entry| entry.code != code::verbatim && !is_about_change(entry)).collect();
     patterns.sort_by_key(|entry| Reverse(literal_bytes(entry)));
     patterns
 });
@@ -38,11 +41,6 @@ pub fn resolve(text: &str, coded: Option<&Reason>) -> Reason {
 /// Returns whether the reason of a rollout says that it needs more nodes.
 pub(crate) fn is_capacity_shortage(reason: &str) -> bool {
     reason.contains(CAPACITY_TEXT)
-}
-
-/// Returns whether it is a gateway's admin API that does not have a path.
-pub fn is_from_gateway_admin(message: &str) -> bool {
-    message.contains(" does not exist; the paths are /nodes /health ")
 }
 
 fn parse(text: &str, depth: usize) -> Reason {

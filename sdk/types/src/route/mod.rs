@@ -17,12 +17,16 @@
 //! ```
 //!
 //! Modules import each other in one direction: `host`, `path` ← `key`, `redirect` ← `table` ← `guards`, and `headers`,
-//! `values`, `password`, `redirect`, `secrets` ← `spec` ← `maintenance`. `resolver` and `openings` use both.
+//! `values`, `password`, `redirect`, `secrets` ← `spec` ← `maintenance`. `resolver`, `openings` and `literals` use both, and
+//! `bypasses` and `url` ← `loops` use `resolver`.
 
+mod bypasses;
 mod guards;
 mod headers;
 mod host;
 mod key;
+pub mod literals;
+mod loops;
 mod maintenance;
 mod openings;
 mod password;
@@ -32,11 +36,14 @@ mod resolver;
 mod secrets;
 mod spec;
 mod table;
+mod url;
 mod values;
 
+pub use bypasses::{Bypass, new_bypasses};
 pub use headers::{HeaderEdits, HeaderName, HeaderValue};
 pub use host::HostPattern;
 pub use key::{GroupName, RouteKey};
+pub use loops::{redirect_loops, redirect_of};
 pub use maintenance::namespaces_in_maintenance;
 pub use openings::{Restrictions, opened_paths};
 pub use password::{HashScheme, PasswordHash, UserName};
@@ -46,4 +53,5 @@ pub use resolver::{Resolution, RouteResolver};
 pub use secrets::{closed_without_secrets, without_secrets};
 pub use spec::{Action, Route};
 pub use table::{Match, MatchError, RouteTable};
+pub use url::RequestUrl;
 pub use values::{Rate, Timeout};

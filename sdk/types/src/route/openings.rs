@@ -10,10 +10,6 @@ use serde::{Deserialize, Serialize};
 use super::host::HostPattern;
 use super::key::{GroupName, RouteKey};
 use super::spec::Route;
-use crate::reason::{self, Reason};
-
-/// Maximum number of paths that a message names for each kind of restriction.
-const NAMED_MAX: usize = 5;
 
 type Routes = BTreeMap<RouteKey, Route>;
 
@@ -39,23 +35,6 @@ impl Restrictions {
     /// Returns whether no kind is selected.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
-    }
-
-    /// Describes the paths that a change would serve without a restriction, except for these kinds. `None` if there are none.
-    pub fn unconfirmed(self, before: &Routes, after: &Routes) -> Option<Reason> {
-        let lost = |is_confirmed: bool, is_closed: fn(&Route) -> bool| match is_confirmed {
-            true => None,
-            false => summary(&opened_paths(before, after, is_closed)),
-        };
-        let passwords = lost(self.passwords, |route| route.passwords.is_some());
-        let networks = lost(self.allow_from, |route| route.allow_from.is_some());
-
-        match (passwords, networks) {
-            (Some(passwords), Some(networks)) => Some(reason::loses_both_restrictions(passwords, networks)),
-            (Some(paths), None) => Some(reason::loses_password(paths)),
-            (None, Some(paths)) => Some(reason::loses_allow_list(paths)),
-            (None, None) => None,
-        }
     }
 }
 
@@ -89,12 +68,6 @@ pub fn opened_paths(before: &Routes, after: &Routes, is_closed: fn(&Route) -> bo
         }
     }
     opened
-}
-
-fn summary(paths: &[RouteKey]) -> Option<String> {
-    let named =
-        paths.iter().take(NAMED_MAX).map(ToString::to_string).reduce(|list, path| list + ", " + &path)?;
-    Some(if paths.len() > NAMED_MAX { format!("{named} (+{})", paths.len() - NAMED_MAX) } else { named })
 }
 
 /// The routes of one host pattern, by path and exactness.
@@ -255,16 +228,5 @@ mod tests {
         ] {
             assert_eq!(opened(before, after), "", "{before} -> {after}");
         }
-    }
-
-    #[test]
-    fn a_message_names_only_the_first_paths_of_an_unconfirmed_kind() {
-        let after = routes("a.test! a.test/1 a.test/2 a.test/3 a.test/4 a.test/5 a.test/6 a.test/7");
-        let passwords = Restrictions { passwords: true, allow_from: false };
-        assert_eq!(
-            passwords.unconfirmed(&Routes::new(), &after).unwrap().text(),
-            "a.test/1, a.test/2, a.test/3, a.test/4, a.test/5 (+2) would be served without an allow list"
-        );
-        assert_eq!(Restrictions::ALL.unconfirmed(&Routes::new(), &after), None);
     }
 }

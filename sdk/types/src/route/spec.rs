@@ -14,7 +14,7 @@ use super::secrets::{WITHHELD_HASH, WITHHELD_VALUE};
 use super::values::{REQUESTS_MAX, Rate, Timeout};
 use crate::address::Network;
 use crate::policy::HostHeader;
-use crate::resource::{Descriptor, FieldError, Kind, Quota, ResourceName, Scope, Visibility};
+use crate::resource::{Descriptor, FieldError, Kind, Quota, ResourceName, Scope, Spec, Visibility};
 use crate::{ByteSize, Invalid, NamespaceName};
 
 /// RFC 9110, section 15.4.
@@ -141,6 +141,11 @@ impl Route {
     /// Returns whether the route has a restriction or a rate limit. Since release 0.7.
     pub fn is_guard(&self) -> bool {
         self.is_restricted() || self.rate.is_some()
+    }
+
+    /// Returns false if the route with this stored spec is certainly no [guard](Self::is_guard). Much faster than parsing it.
+    pub fn may_be_guard(spec: &Spec) -> bool {
+        spec.json().contains(RESTRICTED) || spec.json().contains("\"rate\"")
     }
 
     /// Returns whether the route has placeholders for its password hashes or request headers, because the reader's token may not

@@ -12,15 +12,15 @@ use kenger_cluster::state::{Command, Proposal, Rejection, State};
 use kenger_types::audit::{
     AuditEntry, AuditPage, PAGE_DEFAULT_ENTRIES, PAGE_MAX_ENTRIES, Since, Undo, Undone,
 };
-use kenger_types::resource::Kind;
-use kenger_types::route::Route;
+use kenger_types::review::Change;
 use kenger_types::{ConfigKey, NamespaceName, Revision};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 pub(crate) use filter::{NamespaceFilter, is_of_key};
 
-use super::{At, Authorized, Consistency, Result, config, openings, propose, read, role, split};
+use super::review::make;
+use super::{At, Authorized, Consistency, Result, Reviewed, config, read, role, split};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
@@ -157,9 +157,9 @@ fn page(state: &State, caller: &Caller, query: &AuditQuery, filter: Filter<'_>) 
 pub(crate) async fn undo(
     api: &Api,
     caller: &Authorized<role::Read>,
-    Undo { revision, allow_open, .. }: Undo,
-) -> Result<At<Undone>> {
-    let reject = |reason: &str| Rejection::Undo { revision, reason: reason.to_owned() };
+    Change { request: Undo { revision, allow_open, .. }, mut terms }: Change<Undo>,
+) -> Result<At<Reviewed<Undone>>> {
+    let reject = |reason: &str| Rejection::Undo { revision, reason: reason.to_owned().into() };
     let state = read(api, Consistency::Linearizable).await?.value;
 
     let record = state
@@ -180,21 +180,21 @@ pub(crate) async fn undo(
     let config_writes: Vec<_> = deltas.iter().filter_map(|delta| delta.config_undo()).collect();
     let _turn = config::check_share(api, caller, &config_writes).await?;
 
-    let command = Command::Undo { revision };
-    let has_routes = deltas.iter().any(|delta| delta.target.subject.kind() == Route::NAME);
-    let route_turn = if has_routes { Some(openings::check(api, &command, allow_open).await?) } else { None };
+    terms.confirm.get_or_insert_default().allow_open(allow_open);
+    let made = make(api, caller, Command::Undo { revision }, &terms).await?;
+    if !terms.dry_run {
+        split::follow_policies(api, &namespaces).await;
+    }
 
     let mut undone = Undone::default();
-    undone.revision = propose(api, caller, command).await?.revision;
-    drop(route_turn);
-    split::follow_policies(api, &namespaces).await;
+    undone.revision = made.revision;
     for delta in deltas {
         let mut change = view::change(delta, &caller.route_secrets());
         std::mem::swap(&mut change.before, &mut change.after);
         change.ns = rights::namespace(&state, delta).cloned();
         undone.changes.push(change);
     }
-    Ok(At::new(undone.revision, undone))
+    Ok(made.respond(undone))
 }
 
 /// Fails if the undo would remove a split that automatic rollouts need.

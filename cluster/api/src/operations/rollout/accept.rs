@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use kenger_cluster::state::{Command, NamespaceKey, Rejection};
 use kenger_judge::Pattern;
 use kenger_types::api::{AcceptedPaths, RolloutAccept};
+use kenger_types::review::Change;
 use kenger_types::{ErrorCode, parse};
 
-use super::release::{change, check_release};
+use super::release::check_release;
 use crate::api::Api;
 use crate::error::HttpError;
-use crate::operations::{At, Authorized, Result, role};
+use crate::operations::review::make;
+use crate::operations::{At, Authorized, Result, Reviewed, role};
 
 /// The judge has no longer names.
 const NAME_MAX_CHARS: usize = 400;
@@ -24,8 +26,8 @@ const NAMED_MAX: usize = 1_024;
 pub(crate) async fn accept(
     api: &Api,
     caller: &Authorized<role::Admin>,
-    request: RolloutAccept,
-) -> Result<At<AcceptedPaths>> {
+    Change { request, terms }: Change<RolloutAccept>,
+) -> Result<At<Reviewed<AcceptedPaths>>> {
     let ns = &request.ns;
     caller.check(ns)?;
     check_release(api, caller, ns).await?;
@@ -53,14 +55,14 @@ pub(crate) async fn accept(
     let paths = select(named, &changed, accepted)?;
     paths.iter().for_each(|real| remove_placeholder(&mut changed, real));
     let rollout = request.rollout.unwrap_or(rollout.id);
-    let (revision, namespace) =
-        change(api, caller, Command::AcceptPaths { ns_id: namespace.id, rollout, paths }).await?;
+    let made =
+        make(api, caller, Command::AcceptPaths { ns_id: namespace.id, rollout, paths }, &terms).await?;
 
     let mut response = AcceptedPaths::default();
-    response.accepted.clone_from(&namespace.rollout_options.accepted);
+    response.accepted.clone_from(&made.namespace()?.rollout_options.accepted);
     changed.retain(|name| !response.accepted.contains(name));
     response.changed_paths = changed;
-    Ok(At::new(revision, response))
+    Ok(made.respond(response))
 }
 
 /// Returns the names to accept. A path that has not changed is accepted in advance, unless the rollout would stay on hold: then it

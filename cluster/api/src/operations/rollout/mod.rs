@@ -12,5 +12,5 @@ pub(crate) use accept::accept;
 pub(crate) use account::Accounts;
 pub(crate) use calls::calls;
 pub(crate) use list::list;
-pub(crate) use start::{check_start, start};
+pub(crate) use start::start;
 pub(crate) use steer::{abort, pause, promote, resume};

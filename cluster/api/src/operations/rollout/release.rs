@@ -1,15 +1,13 @@
 //! The steps that all changes of a release have in common.
 
-use std::sync::Arc;
-
-use kenger_cluster::state::{Command, NamespaceRecord, Output};
+use kenger_cluster::state::NamespaceRecord;
+use kenger_types::NamespaceName;
 use kenger_types::rollout::Rollout;
-use kenger_types::{NamespaceName, Revision};
 
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
-use crate::operations::{Result, propose};
+use crate::operations::Result;
 
 /// Fails if the active rollout belongs to a release with a namespace that the caller may not change.
 pub(super) async fn check_release(api: &Api, caller: &Caller, ns: &NamespaceName) -> Result<()> {
@@ -17,19 +15,6 @@ pub(super) async fn check_release(api: &Api, caller: &Caller, ns: &NamespaceName
     let state = api.member().state();
     let active = state.namespace(ns).and_then(|namespace| namespace.active_rollout());
     active.into_iter().flat_map(|rollout| &rollout.with).try_for_each(|other| caller.check(other))
-}
-
-/// Returns the revision and the namespace after the change.
-pub(super) async fn change(
-    api: &Api,
-    caller: &Caller,
-    command: Command,
-) -> Result<(Revision, Arc<NamespaceRecord>)> {
-    let committed = propose(api, caller, command).await?;
-    match committed.output {
-        Output::Namespace(namespace) => Ok((committed.revision, namespace)),
-        other => Err(HttpError::unexpected(&other)),
-    }
 }
 
 /// Returns the rollout that a successful command has started or changed.

@@ -1,26 +1,27 @@
 //! `rollout/start`
 
-use kenger_cluster::state::{Command, NamespaceRecord, Output, State as Registry};
-use kenger_cluster::{Callers, Committed, ProposeError, RolloutPlan};
+use kenger_cluster::RolloutPlan;
+use kenger_cluster::state::{NamespaceRecord, State as Registry};
 use kenger_types::api::{RolloutDetails, RolloutRequest};
-use kenger_types::gateway::{Gateway, WithDiagnostics};
 use kenger_types::inventory::ROLLBACK;
+use kenger_types::review::{Change, Terms};
 use kenger_types::rollout::{AUTO_ROLLOUT_AUTHOR, Rollout};
-use kenger_types::{ErrorCode, Extended, Invalid, Revision};
+use kenger_types::{ErrorCode, Extended};
 
 use super::release::{check_release, last_rollout};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
+use crate::operations::review::make;
 use crate::operations::versions::Versions;
-use crate::operations::{At, Authorized, Result, dry_run, propose, role};
+use crate::operations::{At, Authorized, Result, Reviewed, role};
 
-type Started = At<Extended<Rollout, RolloutDetails>>;
+type Started = At<Reviewed<Extended<Rollout, RolloutDetails>>>;
 
 pub(crate) async fn start(
     api: &Api,
     caller: &Authorized<role::Admin>,
-    mut request: RolloutRequest,
+    Change { mut request, terms }: Change<RolloutRequest>,
 ) -> Result<Started> {
     for service in request.services() {
         caller.check(&service.ns)?;
@@ -38,25 +39,27 @@ pub(crate) async fn start(
     trim_versions(&state, &mut request);
 
     if !is_started_automatically(&state, &request) {
-        match propose_start(api, caller, &state, request.clone()).await? {
-            Err(ProposeError::Rejected(rejection)) => {
+        match begin(api, caller, &state, request.clone(), &terms).await {
+            Err(error)
+                if matches!(error.error().error, ErrorCode::Conflict | ErrorCode::RevisionMismatch) =>
+            {
                 // The leader may have been faster by a moment.
                 api.prepare_read(false).await?;
                 state = api.member().state();
                 if !is_started_automatically(&state, &request) {
-                    return Err(rejection.into());
+                    return Err(error);
                 }
             }
-            result => return started(&result?),
+            result => return result,
         }
     }
 
     // The caller asks for what the leader has begun. Only its own settings are a reason to begin again.
     if let Some(namespace) = state.namespace(&request.ns).filter(|_| has_no_settings(&request)) {
-        return describe(state.revision(), namespace);
+        return Ok(At::new(state.revision(), describe(namespace)?.into()));
     }
     request.replace = true;
-    started(&propose_start(api, caller, &state, request).await??)
+    begin(api, caller, &state, request, &terms).await
 }
 
 fn trim_versions(state: &Registry, request: &mut RolloutRequest) {
@@ -89,14 +92,16 @@ fn has_no_settings(request: &RolloutRequest) -> bool {
     plain == *request
 }
 
-/// The outer error is that of the plan.
-async fn propose_start(
+async fn begin(
     api: &Api,
     caller: &Caller,
     state: &Registry,
     request: RolloutRequest,
-) -> Result<Result<Committed, ProposeError>> {
-    let mut plan = plan(state, request)?;
+    terms: &Terms,
+) -> Result<Started> {
+    // Never `NotReady`: the client would try the next member, and an old one only reports an unknown field.
+    let conflict = |reason| HttpError::coded(ErrorCode::Conflict, reason);
+    let mut plan = RolloutPlan::new(state, request).map_err(conflict)?;
     if caller.has_reason(ROLLBACK) {
         plan.mark_as_rollback();
     }
@@ -109,45 +114,14 @@ async fn propose_start(
         callers = api.member().callers(&plan.namespaces()).await;
     }
 
-    Ok(propose(api, caller, command(plan, &gateways, &callers, caller)?).await)
+    let command = plan.into_command(&gateways, &callers, caller.name()).map_err(conflict)?;
+    let made = make(api, caller, command, terms).await?;
+    let rollout = describe(made.namespace()?)?;
+    Ok(made.respond(rollout))
 }
 
-/// Fails as [`start`] would with this state, these gateways and these direct callers, but changes nothing.
-pub(crate) fn check_start(
-    state: &Registry,
-    caller: &Caller,
-    request: RolloutRequest,
-    gateways: &[WithDiagnostics<Gateway>],
-    callers: &[Callers],
-) -> Result<()> {
-    dry_run(state, command(plan(state, request)?, gateways, callers, caller)?).map(drop)
-}
-
-fn plan(state: &Registry, request: RolloutRequest) -> Result<RolloutPlan<'_>> {
-    // Never `NotReady`: the client would try the next member, and an old one only reports an unknown field.
-    let conflict = |error: Invalid| HttpError::new(ErrorCode::Conflict, error.to_string());
-    RolloutPlan::new(state, request).map_err(conflict)
-}
-
-fn command(
-    plan: RolloutPlan<'_>,
-    gateways: &[WithDiagnostics<Gateway>],
-    callers: &[Callers],
-    caller: &Caller,
-) -> Result<Command> {
-    plan.into_command(gateways, callers, caller.name())
-        .map_err(|reason| HttpError::coded(ErrorCode::Conflict, reason))
-}
-
-fn started(committed: &Committed) -> Result<Started> {
-    match &committed.output {
-        Output::Namespace(namespace) => describe(committed.revision, namespace),
-        other => Err(HttpError::unexpected(other)),
-    }
-}
-
-fn describe(revision: Revision, namespace: &NamespaceRecord) -> Result<Started> {
+fn describe(namespace: &NamespaceRecord) -> Result<Extended<Rollout, RolloutDetails>> {
     let mut extension = RolloutDetails::new(namespace.rollout_options.clone(), None);
     extension.rollback = namespace.rollout_is_rollback;
-    Ok(At::new(revision, Extended { inner: last_rollout(namespace)?, extension }))
+    Ok(Extended { inner: last_rollout(namespace)?, extension })
 }

@@ -15,7 +15,7 @@ pub(super) async fn shield(attempt: &mut Attempt<'_>) -> Result<()> {
     attempt.is_shielded = own.as_ref().is_none_or(|own| own.step == 0);
     if let Some(own) = own.filter(|own| attempt.is_shielded && own.state != RolloutState::Paused) {
         attempt.records.paused.set(Some(own.id))?;
-        registry.client.pause_rollout(&RolloutSelect { ns: registry.namespace.clone(), full: false }).await?;
+        registry.client.pause_rollout(&RolloutSelect::new(registry.namespace.clone(), None)).await?;
     }
     Ok(())
 }
@@ -28,10 +28,7 @@ pub(super) async fn expose(attempt: &mut Attempt<'_>) -> Result<()> {
 
     let paused = registry.active_rollout().await?.filter(|active| active.state == RolloutState::Paused);
     if paused.is_some_and(|paused| Some(paused.id) == *attempt.records.paused.get()) {
-        registry
-            .client
-            .resume_rollout(&RolloutSelect { ns: registry.namespace.clone(), full: false })
-            .await?;
+        registry.client.resume_rollout(&RolloutSelect::new(registry.namespace.clone(), None)).await?;
     }
     attempt.records.paused.set(None)
 }

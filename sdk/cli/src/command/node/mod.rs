@@ -5,7 +5,7 @@ mod list;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kenger_sdk::{Client, Error, NodeQuery};
+use kenger_sdk::{Client, NodeQuery};
 use kenger_types::api::{
     NodeAddress, NodeDelete, NodeDeregister, NodeDrain, NodeRegister, NodeUpdate, NodeWeight,
 };
@@ -14,36 +14,40 @@ use kenger_types::text::shell_word;
 use kenger_types::{ErrorCode, Invalid, Metadata, NamespaceName, Node, NodeStatus, Revision, Wait, Weight};
 use tokio::time::Instant;
 
+use super::change::Change;
 use super::{find_namespace, gateway};
-use crate::args::{Address, NodeCommand, NodeRegisterArgs, NodeUpdateArgs, OrDefault};
+use crate::args::{Address, DryRun, NodeCommand, NodeRegisterArgs, NodeUpdateArgs, OrDefault};
 use crate::confirm::confirm;
 use crate::error::CommandError;
 use crate::output::Output;
 
 pub(super) async fn run(client: &Client, command: NodeCommand, output: Output) -> Result<(), CommandError> {
+    let change = |dry_run: DryRun| Change::new(client, dry_run, output);
     match command {
         NodeCommand::List(args) => list::run(client, args, output).await,
         NodeCommand::Register(args) => register(client, args, output).await,
-        NodeCommand::Deregister { ns, address: Address { host, port }, condition } => {
+        NodeCommand::Deregister { ns, address: Address { host, port }, condition, dry_run } => {
             let body =
                 NodeDeregister { if_revision: condition.if_revision, ..NodeDeregister::new(ns, host, port) };
-            if let Err(error) = client.deregister(&body).await {
+            if let Err(error) = change(dry_run).make(async |client| client.deregister(&body).await).await {
                 return Err(explained(client, &body.ns, error).await);
             }
             removed(&NodeAddress { ns: body.ns, host: body.host, port }, "deregistered", output)
         }
-        NodeCommand::Weight { ns, address, weight, condition, wait } => {
-            set_weight(client, ns.clone(), address, weight, condition.if_revision, output).await?;
+        NodeCommand::Weight { ns, address, weight, condition, wait, dry_run } => {
+            set_weight(&change(dry_run), ns.clone(), address, weight, condition.if_revision, output).await?;
             gateway::confirm(client, wait, &ns, output).await
         }
-        NodeCommand::Drain { ns, address, undo } => drain(client, ns, address, !undo, output).await,
+        NodeCommand::Drain { ns, address, undo, dry_run } => {
+            drain(&change(dry_run), ns, address, !undo, output).await
+        }
         NodeCommand::Update(args) => {
             let (ns, wait) = (args.ns.clone(), args.wait);
-            update(client, args, output).await?;
+            update(&change(args.dry_run), args, output).await?;
             gateway::confirm(client, wait, &ns, output).await
         }
-        NodeCommand::Delete { ns, address, condition, wait, yes } => {
-            delete(client, ns.clone(), address, condition.if_revision, yes, output).await?;
+        NodeCommand::Delete { ns, address, condition, wait, yes, dry_run } => {
+            delete(&change(dry_run), ns.clone(), address, condition.if_revision, yes, output).await?;
             gateway::confirm(client, wait, &ns, output).await
         }
     }
@@ -80,16 +84,17 @@ async fn register(client: &Client, args: NodeRegisterArgs, output: Output) -> Re
 }
 
 async fn set_weight(
-    client: &Client,
+    change: &Change<'_>,
     ns: NamespaceName,
     address: Address,
     weight: OrDefault<Weight>,
     if_revision: Option<Revision>,
     output: Output,
 ) -> Result<(), CommandError> {
+    let client = change.client;
     let Address { host, port } = address;
     let body = NodeWeight { if_revision, ..NodeWeight::new(ns, host, port, weight.value()) };
-    let node = match client.set_weight(&body).await {
+    let node = match change.make(async |client| client.set_weight(&body).await).await {
         Err(error) => return Err(explained(client, &body.ns, error).await),
         Ok(node) => node,
     };
@@ -107,28 +112,7 @@ async fn set_weight(
             None => (node.weight, share.as_str()),
         };
         format!("{address} in {ns:?} has weight {weight} ({whose}, revision {}){state}", node.mod_revision)
-    })?;
-    remark_on_next_version(&node, body.weight, output);
-    Ok(())
-}
-
-/// Another version ends a canary's weight, which is at most the default. Without versions, a deregistration does.
-fn remark_on_next_version(node: &Node, weight: Option<Weight>, output: Output) {
-    let Some(weight) = weight.filter(|weight| ![Weight::ZERO, node.registered_weight].contains(weight))
-    else {
-        return;
-    };
-    let has_version = node.metadata.version().is_some_and(|version| !version.trim().is_empty());
-    let is_raised = weight > node.registered_weight;
-
-    if has_version && weight <= Weight::default() {
-        let condition = if is_raised { "" } else { " and declares a lower one" };
-        output.remark(&format!(
-            "weight {weight} ends when another version registers at this address{condition}"
-        ));
-    } else if is_raised && weight <= Weight::default() {
-        output.remark(&format!("this node has no version, so weight {weight} ends when it deregisters"));
-    }
+    })
 }
 
 /// Describes what a weight means beside the others, which Nacos and Consul clients register on another scale.
@@ -151,34 +135,43 @@ async fn share(client: &Client, node: &Node) -> Option<String> {
 const DRAIN_STEP: Duration = Duration::from_secs(3);
 
 async fn drain(
-    client: &Client,
+    change: &Change<'_>,
     ns: NamespaceName,
     Address { host, port }: Address,
     draining: bool,
     output: Output,
 ) -> Result<(), CommandError> {
+    let client = change.client;
     let limit = client.timeout();
     let deadline = Instant::now() + limit;
+
+    // The remarks come before the wait.
+    let body = NodeDrain { draining, ..NodeDrain::new(ns.clone(), host.clone(), port, None) };
+    let address = host.authority(port);
+    let start = async |client: &Client| client.drain(&body).await;
+    let started = match change.send(start).await {
+        Err(error) => return Err(explained(client, &ns, error).await),
+        Ok(progress) => progress,
+    };
+    if !draining {
+        change.conclude()?;
+        return output.done(&started, || format!("{address} in {ns:?} gets requests again"));
+    }
+    match change.conclude() {
+        Err(CommandError::DryRun) if started.last_node => return Err(still_serves(&address, &ns)),
+        concluded => concluded?,
+    }
+
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
-        let wait = draining.then(|| Wait::at_most(left.min(DRAIN_STEP)));
-        let body = NodeDrain { draining, ..NodeDrain::new(ns.clone(), host.clone(), port, wait) };
-        let progress = match client.drain(&body).await {
-            Err(error) => return Err(explained(client, &ns, error).await),
-            Ok(progress) => progress,
-        };
-        let address = host.authority(port);
-        if draining && progress.drained && progress.last_node {
-            return Err(CommandError::Unconfirmed(format!(
-                "{address} in {ns:?} is draining, but still gets all requests, because no other node can serve: start \
-                 another one before you stop it, or end the draining with --undo. That holds only through gateways: Nacos, Consul \
-                 and DNS clients no longer find it"
-            )));
+        let wait = Some(Wait::at_most(left.min(DRAIN_STEP)));
+        let progress = client.drain(&NodeDrain { wait, ..body.clone() }).await?;
+        if progress.drained && progress.last_node {
+            return Err(still_serves(&address, &ns));
         }
-        if !draining || progress.drained {
-            return output.done(&progress, || match draining {
-                true => format!("{address} in {ns:?} gets no more requests: you may stop it now"),
-                false => format!("{address} in {ns:?} gets requests again"),
+        if progress.drained {
+            return output.done(&progress, || {
+                format!("{address} in {ns:?} gets no more requests: you may stop it now")
             });
         }
         if left <= DRAIN_STEP {
@@ -192,13 +185,21 @@ async fn drain(
     }
 }
 
-async fn update(client: &Client, args: NodeUpdateArgs, output: Output) -> Result<(), CommandError> {
+fn still_serves(address: &str, ns: &NamespaceName) -> CommandError {
+    CommandError::Unconfirmed(format!(
+        "while it is draining, {address} in {ns:?} still gets all requests, because no other node can serve: start another \
+         one before you stop it, or end the draining with --undo. That holds only through gateways: Nacos, Consul and DNS \
+         clients no longer find it"
+    ))
+}
+
+async fn update(change: &Change<'_>, args: NodeUpdateArgs, output: Output) -> Result<(), CommandError> {
     let pairs = if args.no_meta || !args.metadata.is_empty() {
         Some(metadata(args.metadata.concat())?)
     } else {
         None
     };
-    let node = find(client, args.ns, &args.address).await?;
+    let node = find(change.client, args.ns, &args.address).await?;
     let body = NodeUpdate {
         weight: args.weight.map(OrDefault::value),
         health_path: args.health_path.map(OrDefault::value),
@@ -207,24 +208,22 @@ async fn update(client: &Client, args: NodeUpdateArgs, output: Output) -> Result
         if_revision: args.condition.if_revision,
         ..NodeUpdate::new(node.id)
     };
-    let node = client.update_node(&body).await?;
+    let node = change.make(async |client| client.update_node(&body).await).await?;
     output.done(&node, || {
         let (address, ns) = (node.host.authority(node.port), &node.ns);
         format!("{address} in {ns:?} updated (revision {})", node.mod_revision)
-    })?;
-    remark_on_next_version(&node, body.weight.flatten(), output);
-    Ok(())
+    })
 }
 
 async fn delete(
-    client: &Client,
+    change: &Change<'_>,
     ns: NamespaceName,
     address: Address,
     if_revision: Option<Revision>,
     yes: bool,
     output: Output,
 ) -> Result<(), CommandError> {
-    let node = match find(client, ns.clone(), &address).await {
+    let node = match find(change.client, ns.clone(), &address).await {
         // The registry remembers nodes for a day after they have left the list.
         Err(CommandError::NotFound(_)) => None,
         found => Some(found?),
@@ -243,7 +242,7 @@ async fn delete(
             ..NodeDelete::default()
         },
     };
-    client.delete_node(&body).await?;
+    change.make(async |client| client.delete_node(&body).await).await?;
     removed(&NodeAddress { ns, host, port }, "deleted", output)
 }
 
@@ -260,13 +259,13 @@ fn removed(node: &NodeAddress, how: &str, output: Output) -> Result<(), CommandE
 }
 
 /// Replaces "no such node" by "no such namespace" if the namespace is missing.
-async fn explained(client: &Client, ns: &NamespaceName, error: Error) -> CommandError {
-    if error.code() == Some(ErrorCode::NodeNotFound)
+async fn explained(client: &Client, ns: &NamespaceName, error: CommandError) -> CommandError {
+    if matches!(&error, CommandError::Registry(error) if error.code() == Some(ErrorCode::NodeNotFound))
         && let Err(missing @ CommandError::NotFound(_)) = find_namespace(client, ns, false).await
     {
         return missing;
     }
-    error.into()
+    error
 }
 
 /// Finds a node by its address.

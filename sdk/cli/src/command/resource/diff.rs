@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use kenger_types::api::{ResourceBatch, ResourceBatchResult};
-use kenger_types::resource::{Kind, Resource, ResourceKey, Spec};
-use kenger_types::route::{Route, RouteKey};
+use kenger_types::resource::{Resource, ResourceKey, Spec};
 use kenger_types::{Namespace, NamespaceName, Revision};
 use serde::Serialize;
 use serde_json::Value;
@@ -54,18 +53,6 @@ impl Diff {
             .filter(|change| change.before != change.after)
             .collect();
         Self { dry_run: batch.dry_run, revision: result.revision, created_namespaces, changes }
-    }
-
-    /// Returns the routes that are created or changed.
-    pub(super) fn written_routes(&self) -> BTreeMap<RouteKey, Route> {
-        let decode = |change: &Change| {
-            Some((change.key.name.as_str().parse().ok()?, change.after.as_ref()?.decode_known().ok()?))
-        };
-        self.changes
-            .iter()
-            .filter(|change| change.key.kind.as_str() == Route::NAME)
-            .filter_map(decode)
-            .collect()
     }
 }
 

@@ -10,15 +10,14 @@ use kenger_sdk::{Client, Consistency, Error, ResourceQuery};
 use kenger_types::api::{ResourceBatch, ResourceBatchResult, ResourceDelete, ResourcePut};
 use kenger_types::resource::{Kind, KindName, PublicKind, Resource, ResourceKey, Scope, Spec};
 use kenger_types::route::Route;
-use kenger_types::{NamespaceName, Revision};
+use kenger_types::{ErrorCode, NamespaceName, Revision};
 
 use self::diff::Diff;
 use self::manifest::Manifest;
-use super::moved_routes::confirm_move;
-use super::open_routes::Consent;
-use super::{consistency, expect_namespace, gateway, literals, remark_staleness, route_remarks};
+use super::change::Change;
+use super::{consistency, expect_namespace, gateway, remark_staleness};
 use crate::args::{ApplyOptions, ExportArgs};
-use crate::confirm::confirm;
+use crate::confirm::{confirm, require_yes};
 use crate::error::CommandError;
 use crate::input;
 use crate::output::{Output, bytes, count};
@@ -67,35 +66,27 @@ pub(super) async fn apply(
     let batch = plan(&wanted, &current, &args);
 
     // A command that failed earlier in a pipeline leaves an empty file.
-    if wanted.is_empty() && !batch.delete.is_empty() && !args.dry_run {
-        let action = format!("delete {}", count(batch.delete.len() as u64, "resource"));
-        confirm(&format!("{file} has no resources"), &action, args.yes)?;
-    }
-
-    for (key, spec) in wanted.iter().filter(|(key, _)| key.kind.as_str() == Route::NAME && !args.dry_run) {
-        if let (Some(before), Ok(Some(to))) = (current.get(key), spec.reference()) {
-            let from = before.spec.reference().unwrap_or_default();
-            confirm_move(key.name.as_str(), from.as_ref(), &to, &namespaces, args.yes)?;
-        }
+    let change = Change::new(client, args.change, output);
+    let needs_yes = wanted.is_empty() && !batch.delete.is_empty() && !args.change.yes;
+    let fact = format!("{file} has no resources");
+    let action = format!("delete {}", count(batch.delete.len() as u64, "resource"));
+    if needs_yes && !change.is_dry_run() {
+        confirm(&fact, &action, false)?;
     }
 
     let result = if batch.put.is_empty() && batch.delete.is_empty() {
         ResourceBatchResult::new(listed.revision.unwrap_or_default(), Vec::new())
     } else {
-        let consent = Consent::new(args.yes || args.dry_run, output);
-        parts::write(client, &batch, &current, &consent, output)
-            .await
-            .map_err(|error| in_file(error, &file))?
+        parts::write(&change, &batch, &current, output).await.map_err(|error| in_file(error, &file))?
     };
 
     let diff = Diff::new(&namespaces, &current, &batch, result);
-    let routes = diff.written_routes();
-    literals::warn(&routes, output);
-    route_remarks::print(client, &routes, output).await;
-    if args.dry_run {
-        return output.answer(&diff, || format!("{diff}\n"));
+    if change.is_dry_run() {
+        output.answer(&diff, || format!("{diff}\n"))?;
+        return if needs_yes { Err(require_yes(&fact, &action)) } else { change.finish().map(drop) };
     }
     output.done(&diff, || diff.to_string())?;
+    change.finish()?;
 
     // Includes unchanged resources, so that repeating an unconfirmed command waits again.
     let mut affected = gateway::Affected::default();
@@ -133,7 +124,7 @@ fn check_entries(wanted: &Manifest, kind: Option<&KindName>) -> Result<(), Strin
 fn plan(wanted: &Manifest, current: &BTreeMap<ResourceKey, Resource>, args: &ApplyOptions) -> ResourceBatch {
     let mut batch = ResourceBatch::default();
     batch.create_namespaces = true;
-    batch.dry_run = args.dry_run;
+    batch.dry_run = args.change.dry_run.dry_run;
 
     for (key, spec) in wanted {
         let before = current.get(key);
@@ -169,12 +160,12 @@ fn is_withheld(key: &ResourceKey, spec: &Spec) -> bool {
     key.kind.as_str() == Route::NAME && spec.decode_known().is_ok_and(|route: Route| route.is_withheld())
 }
 
-/// Replaces the position in the request, such as `put[3].spec`, by the name of the file.
+/// Names the file before an error about one of its entries.
 fn in_file(mut failure: CommandError, file: &str) -> CommandError {
     if let CommandError::Registry(Error::Refused { error, .. }) = &mut failure
-        && let Some(field) = error.field.as_deref().filter(|field| field.starts_with("put["))
+        && error.error == ErrorCode::InvalidArgument
     {
-        error.message = error.message.replacen(field, file, 1);
+        error.message.insert_str(0, &format!("{file}: "));
     }
     failure
 }

@@ -3,13 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use kenger_sdk::Client;
 use kenger_types::api::{ResourceBatch, ResourceBatchResult};
 use kenger_types::limits::{RESOURCE_BATCH_MAX_BYTES, RESOURCE_BATCH_MAX_WRITES};
 use kenger_types::resource::{PUBLIC_KINDS, PublicKind, Resource, ResourceKey, Scope, Spec};
 use kenger_types::{ErrorCode, Revision, Timestamp};
 
-use crate::command::open_routes::Consent;
+use crate::command::change::Change;
 use crate::error::CommandError;
 use crate::output::Output;
 
@@ -30,15 +29,14 @@ struct Write {
 
 /// Changes nothing unless all parts are valid.
 pub(super) async fn write(
-    client: &Client,
+    change: &Change<'_>,
     batch: &ResourceBatch,
     current: &Current,
-    consent: &Consent,
     output: Output,
 ) -> Result<ResourceBatchResult, CommandError> {
     let mut writes = writes(batch, current);
     if split(&writes).len() <= 1 {
-        return consent.write(client, batch).await;
+        return change.write(batch).await;
     }
 
     check_quotas(writes.iter(), current)?;
@@ -47,7 +45,7 @@ pub(super) async fn write(
 
     let mut total = ResourceBatchResult::new(Revision(0), Vec::new());
     for (number, part) in parts.iter().enumerate() {
-        match consent.write(client, &select(batch, part, true)).await {
+        match change.write(&select(batch, part, true)).await {
             Ok(result) => merge(&mut total, result),
             // The member lacks the earlier parts, which make room in the quota. It has checked everything else.
             Err(CommandError::Registry(error)) if number > 0 && error.code() == Some(ErrorCode::Conflict) => {
@@ -63,7 +61,7 @@ pub(super) async fn write(
     output.remark(&format!("the changes exceed one batch, and take effect in {} revisions", parts.len()));
     total.resources.clear();
     for (number, part) in parts.iter().enumerate() {
-        let result = consent.write(client, &select(batch, part, false)).await.inspect_err(|_| {
+        let result = change.write(&select(batch, part, false)).await.inspect_err(|_| {
             output.remark(&format!(
                 "{number} of {} parts are applied; repeat the command to apply the rest",
                 parts.len()

@@ -18,7 +18,8 @@ use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::text::shell_word;
 use kenger_types::{NamespaceName, reason};
 
-use crate::args::RolloutCommand;
+use super::change::Change;
+use crate::args::{RolloutCommand, RolloutTarget};
 use crate::error::CommandError;
 use crate::output::Output;
 use promote::promote;
@@ -33,7 +34,6 @@ pub(super) async fn run(
     command: RolloutCommand,
     output: Output,
 ) -> Result<(), CommandError> {
-    let select = |ns: NamespaceName| RolloutSelect { ns, full: false };
     let (ns, rollout) = match command {
         RolloutCommand::Start(args) => return start(client, *args, output).await,
         RolloutCommand::Status { ns, stale } => return status(client, &ns, stale.stale, output).await,
@@ -46,32 +46,65 @@ pub(super) async fn run(
             });
         }
         RolloutCommand::List { ns, stale } => return list(client, ns.as_ref(), stale.stale, output).await,
-        RolloutCommand::Accept { ns, paths } => {
-            let response = client.accept_rollout_paths(&RolloutAccept::new(ns, paths)).await?;
+        RolloutCommand::Accept { target: RolloutTarget { ns, rollout, dry_run }, paths } => {
+            let mut body = RolloutAccept::new(ns, paths);
+            body.rollout = rollout;
+            let accept = async |client: &Client| client.accept_rollout_paths(&body).await;
+            let response = Change::new(client, dry_run, output).make(accept).await?;
             let lines = path_lines("accepted", &response.accepted)
                 + &path_lines("still holds the rollout", &response.changed_paths);
             return output.done(&response, || lines.trim_end().to_owned());
         }
-        RolloutCommand::Pause { ns } => (ns.clone(), client.pause_rollout(&select(ns)).await?),
-        RolloutCommand::Resume { ns } => (ns.clone(), client.resume_rollout(&select(ns)).await?),
-        RolloutCommand::Promote(args) => (args.ns.clone(), promote(client, args, output).await?),
-        RolloutCommand::Abort { ns } => (ns.clone(), abort(client, select(ns), output).await?),
+        RolloutCommand::Pause(target) => {
+            (target.ns.clone(), steer(client, &target, Client::pause_rollout, output).await?)
+        }
+        RolloutCommand::Resume(target) => {
+            (target.ns.clone(), steer(client, &target, Client::resume_rollout, output).await?)
+        }
+        RolloutCommand::Promote(args) => {
+            let change = Change::new(client, args.target.dry_run, output);
+            (args.target.ns.clone(), change.make(async |client| promote(client, &args, output).await).await?)
+        }
+        RolloutCommand::Abort(target) => (target.ns.clone(), abort(client, &target, output).await?),
     };
     let summary = summary_after_change(client, &ns, &rollout).await;
     output.done(&rollout, || format!("{}: {summary}", names(&ns, &rollout)))
 }
 
+async fn steer(
+    client: &Client,
+    target: &RolloutTarget,
+    action: impl AsyncFn(&Client, &RolloutSelect) -> Result<Rollout, Error>,
+    output: Output,
+) -> Result<Rollout, CommandError> {
+    let change = Change::new(client, target.dry_run, output);
+    let request = async |client: &Client| {
+        let mut select = RolloutSelect::new(target.ns.clone(), target.rollout);
+        // A member without reviews cannot compare the id itself.
+        if let Some(id) = select.rollout.take_if(|_| change.is_unchecked()) {
+            let last = find(client, &target.ns, false).await?.1.id;
+            if last != id {
+                return Err(CommandError::Conflict(
+                    reason::other_rollout(&target.ns, last.0, id.0).to_string(),
+                ));
+            }
+        }
+        Ok(action(client, &select).await?)
+    };
+    change.make(request).await
+}
+
 /// Aborts a rollout. If it is already done, says how to return to the old version.
-async fn abort(client: &Client, select: RolloutSelect, output: Output) -> Result<Rollout, CommandError> {
-    let aborted = client.abort_rollout(&select).await;
-    if matches!(aborted, Err(Error::Refused { .. }))
+async fn abort(client: &Client, target: &RolloutTarget, output: Output) -> Result<Rollout, CommandError> {
+    let aborted = steer(client, target, Client::abort_rollout, output).await;
+    if matches!(aborted, Err(CommandError::Registry(Error::Refused { .. })))
         && let Ok((_, Rollout { state: RolloutState::Done, from, .. })) =
-            find(client, &select.ns, false).await
+            find(client, &target.ns, false).await
     {
-        let remedy = reason::roll_back_release(&select.ns, shell_word(from.label()));
+        let remedy = reason::roll_back_release(&target.ns, shell_word(from.label()));
         output.remark(&format!("the last rollout is done; {remedy}"));
     }
-    Ok(aborted?)
+    aborted
 }
 
 /// Returns the names of all services of a release.

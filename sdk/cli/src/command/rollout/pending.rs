@@ -8,7 +8,8 @@ use std::{env, fs};
 
 use kenger_types::{NamespaceName, Revision};
 
-/// A file with the step that an unconfirmed promotion ends.
+/// A file with the step that an unconfirmed promotion ends. The default has no file.
+#[derive(Default)]
 pub(super) struct PendingPromotion(Option<PathBuf>);
 
 impl PendingPromotion {

@@ -20,16 +20,17 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Returns the rollout after the promotion.
 pub(super) async fn promote(
     client: &Client,
-    args: RolloutPromoteArgs,
+    args: &RolloutPromoteArgs,
     output: Output,
 ) -> Result<Rollout, CommandError> {
-    let ns = &args.ns;
+    let ns = &args.target.ns;
     let Some((_, current)) = last_rollout(client, ns, false).await? else {
         return Err(CommandError::Conflict(format!("{ns:?} has no rollout in progress")));
     };
-    let id = args.rollout.unwrap_or(current.id);
+    let id = args.target.rollout.unwrap_or(current.id);
     let pending = PendingPromotion::of(ns, id);
     let unconfirmed_step = pending.step();
+    let pending = if args.target.dry_run.dry_run { PendingPromotion::default() } else { pending };
     let named_step = args.from_step.or(unconfirmed_step);
     if named_step.is_none() && !current.state.is_active() {
         return Err(CommandError::Conflict(format!("the rollout of {ns:?} has ended ({})", current.state)));

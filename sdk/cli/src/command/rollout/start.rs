@@ -17,6 +17,7 @@ use super::plan::{Traffic, describe_steps, rate_text};
 use super::release::{find, release, suggestion};
 use super::wait::wait;
 use crate::args::{RolloutStartArgs, ServiceTarget};
+use crate::command::change::Change;
 use crate::error::CommandError;
 use crate::output::Output;
 
@@ -30,8 +31,9 @@ pub(super) async fn start(
     output: Output,
 ) -> Result<(), CommandError> {
     let waits = args.wait;
+    let change = Change::new(client, args.dry_run, output);
     let body = request(args)?;
-    let rollout = client.start_rollout(&body).await?;
+    let rollout = change.make(async |client| client.start_rollout(&body).await).await?;
 
     let plan = if output.is_json() { Ok(String::new()) } else { plan(client, &body, &rollout).await };
     // The exit code of a failed read would claim that nothing was done.

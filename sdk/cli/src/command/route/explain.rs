@@ -6,19 +6,18 @@ use kenger_sdk::{Client, Consistency};
 use kenger_types::NamespaceName;
 use kenger_types::certificate::{self, CertificateStatus};
 use kenger_types::route::{
-    GroupName, HostPattern, Match, MatchError, Route, RouteKey, RouteResolver, RouteTable,
+    GroupName, HostPattern, Match, MatchError, RequestUrl, Route, RouteKey, RouteResolver, RouteTable,
+    literals, redirect_of,
 };
 use serde::Serialize;
 
-use super::url::Url;
-use super::{loops, view};
+use super::view;
 use crate::clock;
 use crate::command::gateway;
-use crate::command::literals;
 use crate::error::CommandError;
 use crate::output::{Output, count};
 
-/// Maximum number of other routes that an explanation names.
+/// Maximum number of other routes, and of remarks, that an explanation names.
 const ALTERNATIVES_MAX: usize = 10;
 
 /// Also the JSON output.
@@ -53,11 +52,16 @@ pub(super) async fn run(
     group: &GroupName,
     output: Output,
 ) -> Result<(), CommandError> {
-    let url = Url::parse(url)?;
+    let url = RequestUrl::parse(url)?;
     let routes =
         RouteResolver::new(view::specs(client, group, output).await?.into_iter().collect(), |route| route);
     let table = routes.table();
-    literals::warn(table.candidates(url.host.as_str().as_bytes()), output);
+    let candidates = table.candidates(url.host.as_str().as_bytes());
+    for remark in
+        candidates.iter().flat_map(|(key, route)| literals::remarks(key, route)).take(ALTERNATIVES_MAX)
+    {
+        output.remark(remark.text());
+    }
     let resolved = url.resolve(&routes).map_err(|error| unmatched(error, table, &url, group))?;
     let found = &resolved.found;
 
@@ -83,7 +87,12 @@ pub(super) async fn run(
     output.answer(&explanation, || explanation.to_string())
 }
 
-fn unmatched(error: MatchError, table: &RouteTable<Route>, url: &Url, group: &GroupName) -> CommandError {
+fn unmatched(
+    error: MatchError,
+    table: &RouteTable<Route>,
+    url: &RequestUrl,
+    group: &GroupName,
+) -> CommandError {
     let candidates = table.candidates(url.host.as_str().as_bytes());
     let names: Vec<_> = candidates.iter().take(ALTERNATIVES_MAX).map(|(key, _)| key.to_string()).collect();
 
@@ -114,7 +123,7 @@ fn reason(key: &RouteKey) -> String {
 }
 
 /// Returns the other routes that would match if they were the only one.
-fn overridden(table: &RouteTable<Route>, winner: &RouteKey, url: &Url) -> Vec<String> {
+fn overridden(table: &RouteTable<Route>, winner: &RouteKey, url: &RequestUrl) -> Vec<String> {
     let matches_alone = |key: &RouteKey| {
         RouteTable::from_iter([(key.clone(), ())])
             .find(url.host.as_str().as_bytes(), url.target.as_bytes())
@@ -126,7 +135,7 @@ fn overridden(table: &RouteTable<Route>, winner: &RouteKey, url: &Url) -> Vec<St
 
 async fn outcome<'a>(client: &Client, found: &Match<'a, '_, Route>) -> Result<Outcome<'a>, CommandError> {
     let route = found.value;
-    if let Some((status, location)) = loops::redirect(found) {
+    if let Some((status, location)) = redirect_of(route, found) {
         return Ok(Outcome::Redirect { status, location });
     }
     let Some(namespace) = &route.namespace else { return Ok(Outcome::Hidden) };

@@ -1,9 +1,7 @@
 //! The command `route`.
 
 mod explain;
-mod loops;
 mod set;
-mod url;
 mod view;
 
 use kenger_sdk::Client;
@@ -12,7 +10,7 @@ use kenger_types::resource::Kind;
 use kenger_types::route::Route;
 use serde_json::json;
 
-use super::open_routes::Consent;
+use super::change::Change;
 use super::{gateway, resource};
 use crate::args::{RouteCommand, RouteDeleteArgs, RouteListArgs};
 use crate::error::CommandError;
@@ -61,7 +59,9 @@ async fn delete(client: &Client, args: RouteDeleteArgs, output: Output) -> Resul
 
     let mut batch = ResourceBatch::default();
     batch.delete.push(ResourceDelete::new(route.key(), args.condition.if_revision));
-    let revision = Consent::new(args.yes, output).write(client, &batch).await?.revision;
+    let change = Change::new(client, args.change, output);
+    let revision = change.write(&batch).await?.revision;
+    change.conclude()?;
     output.done(&json!({ "name": name, "revision": revision }), || {
         format!("route {name:?} deleted (revision {revision})")
     })?;

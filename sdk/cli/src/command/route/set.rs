@@ -5,16 +5,15 @@ use std::collections::BTreeSet;
 use kenger_sdk::{Client, Consistency};
 use kenger_types::api::{ResourceBatch, ResourcePut};
 use kenger_types::resource::{ResourceKey, Spec};
-use kenger_types::route::{HeaderEdits, HeaderName, HeaderValue, Route, RouteKey, RouteResolver};
-use kenger_types::{Invalid, Namespace, NamespaceName, Revision, parse};
+use kenger_types::review::Hazard;
+use kenger_types::route::{HeaderEdits, HeaderName, HeaderValue, Route, RouteKey};
+use kenger_types::{Invalid, Namespace, Revision, parse};
 use serde_json::json;
 
-use super::{loops, view};
+use super::view;
 use crate::args::{HeaderFlags, LimitFlags, OrDefault, RouteSetArgs};
-use crate::command::literals;
-use crate::command::moved_routes::confirm_move;
-use crate::command::open_routes::Consent;
-use crate::command::{gateway, retry_on_conflict, route_remarks};
+use crate::command::change::Change;
+use crate::command::{gateway, retry_on_conflict};
 use crate::error::CommandError;
 use crate::output::Output;
 
@@ -33,11 +32,12 @@ pub(super) async fn run(client: &Client, args: &RouteSetArgs, output: Output) ->
     let namespaces = client.namespaces(Consistency::Linearizable).await?.data;
     reject_stray_value(args, &namespaces)?;
 
-    let consent = Consent::new(args.yes, output).with_turned_off(&key, args.access.turned_off());
-    let Update { before, after, revision } = retry_on_conflict(args.condition.if_revision, || {
-        update(client, &key, args, &namespaces, &edit_access, &consent, output)
-    })
-    .await?;
+    // Turning a restriction off confirms that for the route itself, but for no other path.
+    let change = Change::new(client, args.change, output);
+    args.access.turned_off().for_each(|code| change.intend(Hazard::id_of(code, &[&key])));
+    let Update { before, after, revision } =
+        retry_on_conflict(args.condition.if_revision, || update(&change, &key, args, &edit_access)).await?;
+    change.conclude()?;
 
     output.done(&json!({ "name": name, "spec": after, "revision": revision }), || {
         let (verb, earlier) = match &before {
@@ -47,20 +47,6 @@ pub(super) async fn run(client: &Client, args: &RouteSetArgs, output: Output) ->
         };
         format!("route {name:?} {verb} (revision {revision}){earlier}\n  now: {}", summary(&after))
     })?;
-
-    if let Some(ns) = &after.namespace {
-        remark_missing_nodes(ns, &namespaces, output);
-    }
-    literals::warn([(&key, &after)], output);
-    let changes_reach = |before: &Route| {
-        before.is_restricted()
-            || before.namespace != after.namespace
-            || before.strip_prefix != after.strip_prefix
-            || before.keep_proxy_headers != after.keep_proxy_headers
-    };
-    if after.is_guard() || before.as_ref().is_none_or(changes_reach) {
-        route_remarks::print(client, &[(key.clone(), after.clone())].into(), output).await;
-    }
 
     let targets = before.into_iter().chain([after]).filter_map(|route| route.namespace).collect();
     gateway::confirm_routes(client, args.wait, &[key.group].into(), &targets, output).await
@@ -81,16 +67,13 @@ fn reject_stray_value(args: &RouteSetArgs, namespaces: &[Namespace]) -> Result<(
 }
 
 async fn update(
-    client: &Client,
+    change: &Change<'_>,
     key: &RouteKey,
     args: &RouteSetArgs,
-    namespaces: &[Namespace],
     edit_access: &impl Fn(&mut Route),
-    consent: &Consent,
-    output: Output,
 ) -> Result<Update, CommandError> {
     let name = key.to_string();
-    let current = client.resource::<Route>(&name).await?;
+    let current = change.client.resource::<Route>(&name).await?;
     let (before, mod_revision) = current.map(|current| (current.spec, current.mod_revision)).unzip();
 
     let mut after = before.clone().filter(|_| !args.replace).unwrap_or_default();
@@ -98,22 +81,12 @@ async fn update(
     edit_access(&mut after);
     let spec = Spec::encode(&after).map_err(|error| Invalid(format!("route {name:?}: {error}")))?;
 
-    if after.redirect.is_some() {
-        let mut routes = view::specs(client, &key.group, output).await?;
-        routes.insert(key.clone(), after.clone());
-        loops::check(&RouteResolver::new(routes.into_iter().collect(), |route| route), key)?;
-    }
-
-    if let (Some(before), Some(to)) = (&before, &after.namespace) {
-        confirm_move(&name, before.namespace.as_ref(), to, namespaces, args.yes)?;
-    }
-
     let if_revision = args.condition.if_revision.or(mod_revision).unwrap_or_default();
     let mut batch = ResourceBatch::default();
     batch.create_namespaces = true;
     batch.put.push(ResourcePut::new(ResourceKey::of::<Route>(&name)?, spec, Some(if_revision)));
 
-    let result = consent.write(client, &batch).await?;
+    let result = change.write(&batch).await?;
     let revision = result.resources.first().map_or(result.revision, |written| written.mod_revision);
     Ok(Update { before, after, revision })
 }
@@ -183,14 +156,4 @@ fn merge(
 
 fn summary(route: &Route) -> String {
     [vec![view::target(route)], route.options()].concat().join(", ")
-}
-
-/// A route may precede its service, but the name may also be a typo.
-fn remark_missing_nodes(ns: &NamespaceName, earlier: &[Namespace], output: Output) {
-    let state = match earlier.iter().find(|namespace| namespace.name == *ns) {
-        None => "did not exist and was created",
-        Some(namespace) if namespace.node_count == Some(0) => "has no nodes",
-        Some(_) => return,
-    };
-    output.remark(&format!("namespace {ns:?} {state}; the route responds with 503 until a node registers"));
 }

@@ -62,8 +62,13 @@ impl Refresher {
     async fn run(mut self) {
         let mut backoff = Backoff::new(INTERVAL_MIN, INTERVAL_MAX, None);
         while let Some(inner) = self.inner.upgrade() {
-            let client =
-                Client { inner, attempt_timeout: self.attempt_timeout, retries_soon: true, reason: None };
+            let client = Client {
+                inner,
+                attempt_timeout: self.attempt_timeout,
+                retries_soon: true,
+                reason: None,
+                negotiation: None,
+            };
             let wait = match self.refresh(client).await {
                 Ok(()) => {
                     backoff.reset();

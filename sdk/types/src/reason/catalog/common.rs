@@ -28,20 +28,15 @@ reasons! {
     other_error() "other error", "其他错误";
 
     // Errors of the API that a program must tell from others with the same `ErrorCode`.
+    missing_token()
+        "send a token: `Authorization: Bearer TOKEN` or `X-API-Token: TOKEN`",
+        "请提供令牌：`Authorization: Bearer TOKEN` 或 `X-API-Token: TOKEN`";
     token_expired(name: Text, time: Text)
         "the token \"{name}\" expired at {time}; ask an admin for a new one",
         "令牌“{name}”已于 {time} 过期；请向管理员申请新令牌";
     token_revoked(name: Text, time: Text)
         "the token \"{name}\" was revoked at {time}; ask an admin for a new one",
         "令牌“{name}”已于 {time} 被吊销；请向管理员申请新令牌";
-    opens_paths(loss: Reason)
-        "{loss}; restrict these paths too, or confirm this with `allow_open`",
-        "{loss}；请同样限制这些路径，或用 `allow_open` 确认";
-    loses_password(paths: Text) "{paths} would be served without a password", "{paths} 将无需密码即可访问";
-    loses_allow_list(paths: Text) "{paths} would be served without an allow list", "{paths} 将不受允许列表限制";
-    loses_both_restrictions(paths: Text, others: Text)
-        "{paths} would be served without a password, and {others} without an allow list",
-        "{paths} 将无需密码即可访问，{others} 将不受允许列表限制";
     no_gateway(ns: Text)
         "no gateway reports metrics for {ns}, so a failure would go unnoticed; start a gateway for {ns}, see \
          `kengerctl gateway list`, or start a manual rollout (`--manual`)",

@@ -53,7 +53,7 @@ macro_rules! reasons {
             )+
         }
 
-        pub(super) const ENTRIES: &[Entry] = &[$(Entry {
+        pub(in crate::reason) const ENTRIES: &[Entry] = &[$(Entry {
             code: code::$code,
             parameters: &[$((stringify!($name), Kind::$kind)),*],
             english: $english,
@@ -73,6 +73,7 @@ macro_rules! reasons {
     };
 }
 
+pub(super) mod changes;
 mod common;
 mod comparisons;
 mod container_problems;
@@ -83,6 +84,7 @@ mod rollout_states;
 mod rollouts;
 mod traffic_problems;
 
+pub use changes::*;
 pub use common::*;
 pub use comparisons::*;
 pub use container_problems::*;
@@ -95,6 +97,7 @@ pub use traffic_problems::*;
 
 /// The codes that this release knows, for [`Reason::has`].
 pub mod code {
+    pub use super::changes::code::*;
     pub use super::common::code::*;
     pub use super::comparisons::code::*;
     pub use super::container_problems::code::*;
@@ -109,6 +112,7 @@ pub mod code {
 pub(super) fn entries() -> impl Iterator<Item = &'static Entry> {
     [
         common::ENTRIES,
+        changes::ENTRIES,
         rollouts::ENTRIES,
         rollout_states::ENTRIES,
         comparisons::ENTRIES,

@@ -1,75 +1,59 @@
-//! Warns about the patterns and variables of other proxies, which a route takes literally.
+//! Finds the patterns and variables of other proxies, which a route takes literally.
 
-use kenger_types::route::{HeaderEdits, Route, RouteKey};
+use super::headers::HeaderEdits;
+use super::key::RouteKey;
+use super::spec::Route;
+use crate::reason::{self, Reason};
 
-use crate::output::Output;
-
-/// A generated file may repeat one mistake in thousands of routes.
-const WARNINGS_MAX: usize = 20;
 /// OData has paths such as `/$metadata`.
 const ODATA_SEGMENTS: [&str; 5] = ["$metadata", "$batch", "$count", "$value", "$ref"];
 
-pub(super) fn warn<'a>(routes: impl IntoIterator<Item = (&'a RouteKey, &'a Route)>, output: Output) {
-    let mut all = routes
-        .into_iter()
-        .flat_map(|(key, route)| warnings(key, route).into_iter().map(move |text| (key, text)));
-    for (key, text) in all.by_ref().take(WARNINGS_MAX) {
-        output.remark(&format!("warning: route \"{key}\": {text}"));
-    }
-    if let omitted @ 1.. = all.count() {
-        output.remark(&format!("warning: and {omitted} more"));
-    }
-}
-
-fn warnings(key: &RouteKey, route: &Route) -> Vec<String> {
-    let mut warnings = Vec::from_iter(path_warning(key.path.as_str()));
+/// Returns a remark for each part of a route that looks like a pattern or a variable.
+pub fn remarks(key: &RouteKey, route: &Route) -> Vec<Reason> {
+    let mut remarks = Vec::from_iter(path_pattern(key));
 
     if let Some(url) = &route.redirect
         && (has_variable(url.as_str())
             || url.as_str().contains("/*")
             || url.as_str().split('/').any(is_parameter))
     {
-        warnings.push(format!(
-            "the redirect to {url:?} is sent literally; omit its placeholder, because the request's path and query are appended"
-        ));
+        remarks.push(reason::literal_redirect(url));
     }
 
-    let forwarded = "nodes already get X-Real-IP, X-Forwarded-For, -Host, -Port and -Proto, and X-Request-Id";
-    warnings
-        .extend(header_warnings(&route.request_headers, &format!("remove the edit, because {forwarded}")));
-    warnings.extend(header_warnings(
-        &route.response_headers,
-        "write a fixed value, or let the application set it",
-    ));
-    warnings
+    remarks.extend(header_remarks(&route.request_headers, |name| reason::literal_request_header(name)));
+    remarks.extend(header_remarks(&route.response_headers, |name| reason::literal_response_header(name)));
+    remarks.into_iter().map(|remark| reason::in_route(key, remark)).collect()
 }
 
-fn path_warning(path: &str) -> Option<String> {
+/// Describes the part of a route's path that looks like a pattern.
+pub fn path_pattern(key: &RouteKey) -> Option<Reason> {
+    let path = key.path.as_str();
     let segments: Vec<_> = path.split('/').collect();
-    if let Some(position) = segments.iter().position(|segment| is_pattern(segment)) {
-        let prefix = format!("/{}", segments[1..position].join("/"));
-        return Some(format!(
-            "{:?} is matched literally, because routes have no patterns; write the prefix {prefix}, which matches all paths below it",
-            segments[position]
-        ));
+    match segments.iter().position(|segment| is_pattern(segment)) {
+        Some(position) => {
+            Some(reason::literal_segment(segments[position], format!("/{}", segments[1..position].join("/"))))
+        }
+        None => path.strip_suffix('$').map(reason::literal_dollar),
     }
+}
 
-    let exact = path.strip_suffix('$')?;
-    Some(format!(
-        "\"$\" is matched literally; to match only {exact}, write it with --exact, or as HOST={exact}"
-    ))
+/// Returns whether a path's only pattern is a `$name`. That may be meant as it is, as the operation in FHIR's `/$export`.
+pub fn may_be_literal(key: &RouteKey) -> bool {
+    let path = key.path.as_str();
+    path.split('/').any(is_pattern) && !path.split('/').any(is_certain_pattern) && !path.ends_with('$')
+}
+
+fn is_pattern(segment: &str) -> bool {
+    is_certain_pattern(segment) || (has_variable(segment) && !ODATA_SEGMENTS.contains(&segment))
 }
 
 /// The segment is percent-encoded. Those with `*`, `{` or `^` are not valid.
-fn is_pattern(segment: &str) -> bool {
+fn is_certain_pattern(segment: &str) -> bool {
     let has_brackets = [("%3C", "%3E"), ("%5B", "%5D")]
         .iter()
         .any(|(open, close)| segment.contains(open) && segment.contains(close));
     let is_expression = segment.contains("%7C") || segment.contains(".+");
-    is_parameter(segment)
-        || has_brackets
-        || is_expression
-        || (has_variable(segment) && !ODATA_SEGMENTS.contains(&segment))
+    is_parameter(segment) || has_brackets || is_expression
 }
 
 /// As in Express and Rails: `:id`, or after a separator, `user-:id`. A colon after a word, as in `/v1/model:predict`, is
@@ -89,15 +73,10 @@ fn is_parameter(segment: &str) -> bool {
 }
 
 /// Omits the values, which may be credentials.
-fn header_warnings(edits: &HeaderEdits, remedy: &str) -> Vec<String> {
-    let variables = edits.added().filter(|(_, value)| has_variable(value)).map(|(name, _)| {
-        format!("the value of {name:?} is sent literally, and routes have no variables; {remedy}")
-    });
-    let wildcards =
-        edits.remove.iter().filter(|name| name.as_str().contains('*')).map(|name| {
-            format!("the header name {name:?} is compared literally; name each header to remove")
-        });
-    variables.chain(wildcards).collect()
+fn header_remarks(edits: &HeaderEdits, of_variable: fn(&str) -> Reason) -> Vec<Reason> {
+    let variables = edits.added().filter(|(_, value)| has_variable(value));
+    let wildcards = edits.remove.iter().filter(|name| name.as_str().contains('*'));
+    variables.map(|(name, _)| of_variable(name)).chain(wildcards.map(reason::literal_header_name)).collect()
 }
 
 fn has_variable(text: &str) -> bool {
@@ -131,7 +110,8 @@ mod tests {
     use super::*;
 
     fn text(path: &str, route: Value) -> String {
-        warnings(&path.parse().unwrap(), &serde_json::from_value(route).unwrap()).join("\n")
+        let remarks = remarks(&path.parse().unwrap(), &serde_json::from_value(route).unwrap());
+        Vec::from_iter(remarks.iter().map(Reason::text)).join("\n")
     }
 
     #[test]

@@ -1,22 +1,32 @@
 //! The URL of a request, as a gateway would receive it.
 
-use kenger_types::route::{HostPattern, MatchError, Resolution, Route, RouteResolver};
-use kenger_types::{Invalid, parse};
+use super::host::HostPattern;
+use super::resolver::{Resolution, RouteResolver};
+use super::table::MatchError;
+use crate::{Invalid, parse};
 
 const SCHEMES: [(&str, bool); 4] = [("https", true), ("http", false), ("wss", true), ("ws", false)];
 
-#[derive(Clone)]
-pub(super) struct Url {
-    pub(super) is_https: bool,
-    pub(super) host: HostPattern,
-    pub(super) port: Option<u16>,
+/// The parts of a URL that decide about its route.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct RequestUrl {
+    /// The scheme is `https` or `wss`.
+    pub is_https: bool,
+    /// Not a wildcard.
+    pub host: HostPattern,
+    /// Only if the URL names one.
+    pub port: Option<u16>,
     /// Path and query as typed. A URL library would normalize what the gateway rejects.
-    pub(super) target: String,
+    pub target: String,
 }
 
-impl Url {
+impl RequestUrl {
     /// The default scheme is `https`.
-    pub(super) fn parse(text: &str) -> Result<Self, Invalid> {
+    ///
+    /// # Errors
+    /// The scheme or the host is invalid.
+    pub fn parse(text: &str) -> Result<Self, Invalid> {
         let (scheme, rest) =
             text.split_once("://").filter(|(scheme, _)| !scheme.contains('/')).unwrap_or(("https", text));
         let is_https = parse::keyword(scheme, &SCHEMES)?;
@@ -33,10 +43,11 @@ impl Url {
         }
     }
 
-    pub(super) fn resolve<'t>(
-        &self,
-        routes: &'t RouteResolver<Route>,
-    ) -> Result<Resolution<'t, '_, Route>, MatchError> {
+    /// Finds the routes of the URL.
+    ///
+    /// # Errors
+    /// See [`RouteResolver::resolve`].
+    pub fn resolve<'t, T>(&self, routes: &'t RouteResolver<T>) -> Result<Resolution<'t, '_, T>, MatchError> {
         routes.resolve(self.host.as_str().as_bytes(), self.target.as_bytes())
     }
 }

@@ -1,23 +1,21 @@
 //! Says what a restriction or a rate limit does to the requests of other routes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_types::route::{Route, RouteKey, RouteResolver};
+use kenger_types::{Reason, reason};
+
+use super::summary;
 
 const PREFIX_HEADER: &str = "X-Forwarded-Prefix";
-/// Maximum number of paths or routes that a remark names.
-const EXAMPLES_MAX: usize = 5;
 
 /// Returns the remarks about each guard that was `written`, or that affects a written route.
-pub(super) fn remarks(
-    routes: &BTreeMap<RouteKey, Route>,
-    written: &BTreeMap<RouteKey, Route>,
-) -> Vec<String> {
+pub(super) fn remarks(routes: &BTreeMap<RouteKey, Route>, written: &BTreeSet<&RouteKey>) -> Vec<Reason> {
     let mut hosts = BTreeMap::<_, Vec<_>>::new();
-    for (key, route) in routes {
+    let sites = BTreeSet::from_iter(written.iter().map(|key| (&key.group, &key.host)));
+    for (key, route) in routes.iter().filter(|(key, _)| sites.contains(&(&key.group, &key.host))) {
         hosts.entry((&key.group, &key.host)).or_default().push((key.clone(), route.clone()));
     }
-    hosts.retain(|_, routes| routes.iter().any(|(key, _)| written.contains_key(key)));
 
     let mut remarks = Vec::new();
     for routes in hosts.into_values() {
@@ -35,11 +33,11 @@ struct Guard<'a> {
     host: &'a RouteResolver<Route>,
     key: &'a RouteKey,
     route: &'a Route,
-    written: &'a BTreeMap<RouteKey, Route>,
+    written: &'a BTreeSet<&'a RouteKey>,
 }
 
 impl Guard<'_> {
-    fn covered_paths(&self) -> Option<String> {
+    fn covered_paths(&self) -> Option<Reason> {
         let Self { host, key, route, .. } = *self;
         let is_covered = |path: &String| {
             host.resolve(key.host.as_str().as_bytes(), path.as_bytes()).is_ok_and(|resolved| {
@@ -50,12 +48,11 @@ impl Guard<'_> {
         };
 
         let paths = examples(self.similar_paths().filter(is_covered))?;
-        let what = if route.is_restricted() { "restriction" } else { "rate limit" };
-        Some(format!(
-            "the {what} of {key} also covers paths such as {paths}, which a node may read as {}; to exempt one, give it a \
-             route with --exact",
-            key.path
-        ))
+        let remark = match route.is_restricted() {
+            true => reason::restriction_also_covers,
+            false => reason::rate_limit_also_covers,
+        };
+        Some(remark(key, paths, &key.path))
     }
 
     /// Returns one path for each common way to reach the guard's path.
@@ -69,7 +66,7 @@ impl Guard<'_> {
             .chain(stripping.map(move |(key, _)| format!("{}{path}", key.path)))
     }
 
-    fn removed_header(&self) -> Option<String> {
+    fn removed_header(&self) -> Option<Reason> {
         let removing = self.neighbors().filter(|(key, route)| {
             self.concerns(key)
                 && !self.host.keeps_proxy_header(key, route, PREFIX_HEADER.as_bytes())
@@ -77,11 +74,7 @@ impl Guard<'_> {
         });
 
         let routes = examples(removing.map(|(key, _)| key.to_string()))?;
-        Some(format!(
-            "to protect {}, gateways remove a trusted proxy's {PREFIX_HEADER} and similar headers from requests for {routes}; \
-             if your proxy sets one itself, add --keep-proxy-header {PREFIX_HEADER}",
-            self.key
-        ))
+        Some(reason::removes_proxy_header(self.key, PREFIX_HEADER, routes))
     }
 
     /// Returns the host's other routes to the same namespace.
@@ -94,12 +87,11 @@ impl Guard<'_> {
 
     /// Returns whether the effect on a neighbor may be new to the operator.
     fn concerns(&self, neighbor: &RouteKey) -> bool {
-        self.written.contains_key(self.key) || self.written.contains_key(neighbor)
+        self.written.contains(self.key) || self.written.contains(neighbor)
     }
 }
 
 /// Returns `None` if there are no items.
-fn examples(mut items: impl Iterator<Item = String>) -> Option<String> {
-    let named = items.by_ref().take(EXAMPLES_MAX).reduce(|list, item| format!("{list}, {item}"))?;
-    Some(if items.next().is_some() { format!("{named} and others") } else { named })
+fn examples(items: impl Iterator<Item = String>) -> Option<String> {
+    Some(summary(items)).filter(|text| !text.is_empty())
 }
