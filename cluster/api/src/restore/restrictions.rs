@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kenger_cluster::state::{ResourceWrite, State};
 use kenger_types::Invalid;
 use kenger_types::address::Network;
-use kenger_types::route::{HostPattern, PasswordHash, Route, RouteKey, UserName, opened_paths};
+use kenger_types::route::{HostPattern, PasswordHash, Route, RouteKey, UserName, new_bypasses, opened_paths};
 
 type Routes = BTreeMap<RouteKey, Route>;
 
@@ -19,6 +19,9 @@ enum Restriction<'a> {
 }
 
 impl<'a> Restriction<'a> {
+    const PASSWORD: &'static str = "password";
+    const ALLOW_LIST: &'static str = "allow list";
+
     fn of(route: &'a Route) -> impl Iterator<Item = Self> {
         let passwords = route.passwords.as_ref().map(Self::Passwords);
         passwords.into_iter().chain(route.allow_from.as_deref().map(Self::AllowList))
@@ -26,8 +29,8 @@ impl<'a> Restriction<'a> {
 
     const fn name(self) -> &'static str {
         match self {
-            Self::Passwords(_) => "password",
-            Self::AllowList(_) => "allow list",
+            Self::Passwords(_) => Self::PASSWORD,
+            Self::AllowList(_) => Self::ALLOW_LIST,
         }
     }
 
@@ -110,6 +113,8 @@ fn tighten(routes: &mut Routes, newer: &Routes) -> BTreeSet<(RouteKey, &'static 
             let new_paths = paths.filter(|path| kept.insert((path.clone(), restriction.name())));
             missing.extend(new_paths.map(|path| (path, *restriction)));
         }
+        let aliases = returning_aliases(newer, routes).into_iter();
+        missing.extend(aliases.filter(|(path, restriction)| kept.insert((path.clone(), restriction.name()))));
         if missing.is_empty() {
             return kept;
         }
@@ -130,6 +135,25 @@ fn tighten(routes: &mut Routes, newer: &Routes) -> BTreeSet<(RouteKey, &'static 
             routes.entry(path.clone()).and_modify(|route| restriction.apply_to(route));
         }
     }
+}
+
+/// Returns the paths that `newer` does not forward, and at which `restored` serves the pages of a route that `newer` restricts.
+fn returning_aliases<'a>(newer: &'a Routes, restored: &Routes) -> Vec<(RouteKey, Restriction<'a>)> {
+    let in_newer = |path: &RouteKey| serving(newer, path).map(|key| &newer[key]);
+    let kinds: [fn(&Route) -> bool; 2] =
+        [|route| route.passwords.is_some(), |route| route.allow_from.is_some()];
+
+    let mut aliases = Vec::new();
+    for (is_closed, kind) in kinds.into_iter().zip([Restriction::PASSWORD, Restriction::ALLOW_LIST]) {
+        for bypass in new_bypasses(newer, restored, is_closed) {
+            let is_forwarded = in_newer(&bypass.path).is_some_and(|route| route.namespace.is_some());
+            let mut restrictions = in_newer(&bypass.guard).into_iter().flat_map(Restriction::of);
+            if let Some(restriction) = restrictions.find(|it| it.name() == kind).filter(|_| !is_forwarded) {
+                aliases.push((bypass.path, restriction));
+            }
+        }
+    }
+    aliases
 }
 
 /// Gives a path its own route, which forwards as the one that serves it now.
@@ -255,6 +279,21 @@ mod tests {
             ("a.test", "* */x,ann:1", "a.test a.test/x,ann:1"),
             ("a.test,bob:1", "*,ann:1 */x,bob:1", "a.test,ann:1 a.test/x,bob:1"),
             ("a.test/x", "a.test,ann:1 a.test/x,redirect", "a.test/x,ann:1"),
+        ] {
+            assert_restored(backup, newer, expected);
+        }
+    }
+
+    #[test]
+    fn a_deleted_host_does_not_return_as_a_second_way() {
+        for (backup, newer, expected) in [
+            ("a.test b.test", "a.test a.test/x,ann:1", "a.test a.test/x,ann:1 b.test b.test/x,ann:1"),
+            ("a.test b.test", "a.test,10.0.0.1 b.test,redirect", "a.test,10.0.0.1 b.test,10.0.0.1"),
+            // It was open all the time, also if the namespace has another name now.
+            ("a.test b.test", "a.test,new,ann:1 b.test,new", "a.test,ann:1 b.test"),
+            ("a.test b.test", "a.test,ann:1 c.test", "a.test,ann:1 b.test"),
+            // Only the backup has the restriction.
+            ("a.test,ann:1 b.test", "a.test", "a.test,ann:1 b.test"),
         ] {
             assert_restored(backup, newer, expected);
         }
