@@ -33,8 +33,8 @@ def cluster(tmp_path_factory):
             ["closed.test", "--maintenance", "--maintenance-allow-from", f"{OFFICE},{BRIDGE}"],
             ["private.test", "--allow-from", PRIVATE],
         ]:
-            cluster.ctl("route", "set", host, "demo", "--allow-http", *flags)
-        cluster.ctl("route", "set", "secure.test", "demo")
+            cluster.ctl("route", "set", host, "demo", "--allow-http", "--yes", *flags)
+        cluster.ctl("route", "set", "secure.test", "demo", "--yes")
 
         (cluster.directory / "net").mkdir()
         (cluster.directory / "net/route").write_text(ROUTES)

@@ -69,7 +69,7 @@ def site(request, tmp_path_factory):
             ["limited.test"],
             ["limited.test/login", "--rate=1/h"],
         ]:
-            cluster.ctl("route", "set", route, "web", *flags)
+            cluster.ctl("route", "set", route, "web", "--yes", *flags)
         cluster.ctl("route", "set", "shop.test/app", "app", "--maintenance")
         cluster.ctl("node", "register", "web", f"{host}:{NODE_PORT}", "--static")
 

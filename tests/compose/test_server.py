@@ -124,7 +124,7 @@ def test_a_tunnel_container_is_a_problem_that_the_recipe_solves(server):
         (server.clone / name).write_text(text)
     server.kenger("ctl cert add - < secure.pem")
     server.kenger("ctl route set secure.test demo")
-    server.kenger(f"ctl route set staff.test demo --allow-http --allow-from {PRIVATE},{OFFICE}")
+    server.kenger(f"ctl route set staff.test demo --yes --allow-http --allow-from {PRIVATE},{OFFICE}")
 
     start("tunnel.yml", "nginx.yml", "untrusted.yml")
     eventually(lambda: through_tunnel("staff.test", OFFICE), 200)
@@ -147,7 +147,7 @@ def test_a_tunnel_container_is_a_problem_that_the_recipe_solves(server):
 def test_a_vpn_that_masquerades_its_peers_is_named_as_a_cause(server):
     # This is the effect of Tailscale's `--snat-subnet-routes`.
     masquerade = f"POSTROUTING --table nat --source {OFFICE} --jump MASQUERADE"
-    server.kenger(f"ctl route set peers.test demo --allow-http --allow-from {OFFICE}")
+    server.kenger(f"ctl route set peers.test demo --yes --allow-http --allow-from {OFFICE}")
 
     def peer():
         return visit("peers.test", server.local, "--interface", OFFICE)
@@ -164,7 +164,7 @@ def test_a_vpn_that_masquerades_its_peers_is_named_as_a_cause(server):
 
 def test_an_ipv6_outsider_never_passes_for_a_private_client(server):
     def allow(networks, *flags):
-        server.kenger(f"ctl route set inner.test demo --allow-http --wait --allow-from {networks} {' '.join(flags)}")
+        server.kenger(f"ctl route set inner.test demo -y --allow-http --wait --allow-from {networks} {' '.join(flags)}")
 
     def outsider(*flags):
         return visit("inner.test", f"[{SERVER_V6}]", *flags)
