@@ -137,9 +137,14 @@ fn only_streams_beyond_goaway_are_retried() {
         let rig = h2c_gateway(&[service.address], |_| ()).await;
         let client = Client::connect(rig.address).await;
 
-        let [finished, lost, beyond] = [(); 3].map(|()| client.send(request("POST", "/")));
+        // One after another, because requests that wait for a connection get their streams in any order.
+        let finished = client.send(request("POST", "/"));
         let mut old = peers.recv().await.unwrap();
-        while old.until(&[HEADERS]).await.unwrap().stream < 5 {}
+        assert_eq!(old.until(&[HEADERS]).await.unwrap().stream, 1);
+        let lost = client.send(request("POST", "/"));
+        assert_eq!(old.until(&[HEADERS]).await.unwrap().stream, 3);
+        let beyond = client.send(request("POST", "/"));
+        assert_eq!(old.until(&[HEADERS]).await.unwrap().stream, 5);
         old.send(&frame(GOAWAY, 0, 0, &[0, 0, 0, 3, 0, 0, 0, 0])).await;
 
         let mut new = peers.recv().await.unwrap();
