@@ -182,7 +182,7 @@ impl RolloutAccount {
             account.wait_for(rollout, release);
         } else if !is_uncertain {
             account.summary = reason::rollout_share(state(rollout), *step, steps.count(), new, share);
-        } else if release.iter().any(ServiceState::is_diverted) {
+        } else if !is_partial && release.iter().all(ServiceState::is_diverted) {
             account.summary = reason::rollout_diverted(state(rollout), *step, steps.count(), old);
             account.share = (with.is_empty() && own.moves_all_clients()).then_some(Share::NONE);
         } else {

@@ -129,8 +129,8 @@ impl Scope<'_> {
         } else if is_promotion || action == "resume" {
             effects.push(say!(
                 language,
-                "This does not accept the changed paths of {changed}. While they block the rollout, visitors return to the old version.",
-                "此操作不会接受 {changed} 有变化的路径。它们阻塞发布期间，访客会回到旧版本。"
+                "This does not accept the changed paths of {changed}. While they block the rollout, the visitors of {changed} return to the old version.",
+                "此操作不会接受 {changed} 有变化的路径。它们阻塞发布期间，{changed} 的访客会回到旧版本。"
             ));
         }
         effects

@@ -156,6 +156,7 @@ fn a_joint_release_names_the_service_that_holds_it_up() {
     let [web, mut api] = joint(RolloutState::Blocked, 1);
     api.divert();
     let account = RolloutAccount::new(&web.state(), &[web.state(), api.state()], &[]);
+    assert!(account.summary.text().ends_with("may not be in effect"), "only the visitors of api return");
     assert_eq!(account.paths_to_accept, [(api.ns, api.details.changed_paths)].into());
     assert_eq!((account.share, web.account(&[]).share), (None, None));
 }
