@@ -101,10 +101,14 @@ function askForLogin(login) {
 async function hash(password) {
   if (hashed?.password !== password) {
     const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(password) };
-    hashed = { password, response: fetch('/ui/password', request).then(response => response.json()).catch(() => ({})) };
+    const send = () => fetch('/ui/password', request).then(response => response.json()).catch(() => ({}));
+    // A hash is slow on purpose. So only one is requested at a time, and none of a password that was typed on meanwhile.
+    const earlier = Promise.resolve(hashed?.response);
+    hashed = { password, response: earlier.then(() => hashed?.password === password ? send() : {}) };
   }
-  const response = await hashed.response;
-  if (!response.data) hashed = null;
+  const own = hashed;
+  const response = await own.response;
+  if (!response.data && hashed === own) hashed = null;
   return response;
 }
 
