@@ -8,6 +8,8 @@ use kenger_types::route::Route;
 use serde_json::{Value, json};
 
 const SIDES: [&str; 2] = ["request_headers", "response_headers"];
+/// Names that people take for options. As a header, a password would be sent to every visitor.
+const FLAGS: [&str; 4] = ["password", "password_file", "keep_proxy_header", "response_timeout"];
 
 /// Fails if a header is spelled like an option.
 pub(crate) fn check(fields: &Value) -> Result<(), Invalid> {
@@ -40,7 +42,7 @@ pub fn distinguish_headers(mut fields: Value) -> Value {
 fn is_option(name: &str) -> bool {
     let field = name.replace('-', "_");
     let is_accepted = |value| serde_json::from_value::<Route>(json!({ &field: value })).is_ok();
-    [Value::Null, json!(true), json!({})].into_iter().any(is_accepted)
+    FLAGS.contains(&field.as_str()) || [Value::Null, json!(true), json!({})].into_iter().any(is_accepted)
 }
 
 fn capitalized(name: &str) -> String {
