@@ -69,7 +69,15 @@ impl Proposer {
         }
 
         let proposal = Proposal::new(self.leader.env.unix_ms(), command).by(actor);
-        if let Err(objection) = Preview::new(&self.first_write.state(), proposal.clone())?.check(confirmed) {
+        let review = {
+            let state = self.first_write.state();
+            let proposal = proposal.clone();
+            let confirmed = confirmed.clone();
+            move || Preview::new(&state, proposal).map(|preview| preview.check(&confirmed))
+        };
+        // A review of thousands of routes would delay the heartbeats of Raft.
+        let reviewed = self.leader.env.workers().run(review).await;
+        if let Err(objection) = reviewed.map_err(|_| not_leading("could not review the change"))?? {
             return Ok(Err(objection));
         }
         self.append(proposal, Some(term), (permit, turn)).await.map(Ok)

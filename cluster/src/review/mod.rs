@@ -7,6 +7,7 @@
 
 mod guard_reach;
 mod namespaces;
+mod related;
 mod routes;
 mod traffic;
 

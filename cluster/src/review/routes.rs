@@ -1,16 +1,15 @@
 //! The errors, hazards and remarks of a change of routes.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::BTreeSet;
 
-use kenger_state::{ResourceEffect, ResourceRecord, State};
+use kenger_state::{ResourceEffect, State};
 use kenger_types::resource::Kind;
 use kenger_types::review::Hazard;
 use kenger_types::route::{Bypass, Route, RouteKey, literals, new_bypasses, opened_paths, redirect_loops};
 use kenger_types::{NamespaceName, Reason, reason};
 
+use super::related::{Routes, decode, related_routes};
 use super::{guard_reach, summary};
-
-type Routes = BTreeMap<RouteKey, Route>;
 
 /// A kind of restriction that a path must not lose unnoticed.
 struct Restriction {
@@ -108,14 +107,14 @@ impl RouteChange {
         hazards
     }
 
-    /// Returns the open paths and the closed routes of the new bypasses, except for those below the `reported` paths.
+    /// Returns the open paths and the closed routes of the new bypasses, except for the `reported` paths.
     fn bypasses(
         &self,
         is_closed: fn(&Route) -> bool,
         reported: &[RouteKey],
     ) -> (BTreeSet<RouteKey>, BTreeSet<RouteKey>) {
         let bypasses = new_bypasses(&self.before, &self.after, is_closed).into_iter();
-        let further = bypasses.filter(|bypass| !reported.iter().any(|path| path.contains(&bypass.path)));
+        let further = bypasses.filter(|bypass| !reported.contains(&bypass.path));
         further.map(|Bypass { path, guard, .. }| (path, guard)).unzip()
     }
 
@@ -207,31 +206,4 @@ impl RouteChange {
 
 fn has_nodes(state: &State, ns: &NamespaceName) -> bool {
     state.namespace(ns).is_some_and(|namespace| state.counts(namespace.id).0 > 0)
-}
-
-/// Returns all routes of the hosts that the rules look at. Parsing those of the others would take most of the time.
-fn related_routes(state: &State, effects: &[&ResourceEffect]) -> Routes {
-    let all = || state.resource_records(Route::NAME);
-    let changed: HashSet<_> = effects.iter().map(|effect| site(effect.record())).collect();
-    let has_wildcard = changed.iter().any(|site| site.contains('*'));
-
-    // A host may be a second way to a guarded namespace, or a part of a chain of redirects, which have none.
-    let targets: HashSet<_> = all().filter(|it| changed.contains(site(it))).map(|it| &it.ns).collect();
-    let shared =
-        all().filter(|it| targets.contains(&it.ns) && (it.ns.is_none() || Route::may_be_guard(&it.spec)));
-    let shared: HashSet<_> = shared.map(|record| &record.ns).collect();
-    let sharing: HashSet<_> = all().filter(|it| shared.contains(&it.ns)).map(|it| site(it)).collect();
-
-    let is_related =
-        |site: &str| has_wildcard || site.contains('*') || changed.contains(site) || sharing.contains(site);
-    all().filter(|record| is_related(site(record))).filter_map(|record| decode(record)).collect()
-}
-
-/// Returns the group and host in the stored name of a route, see [`RouteKey`].
-fn site(record: &ResourceRecord) -> &str {
-    record.key.name.as_str().split(['=', '/']).next().unwrap_or_default()
-}
-
-fn decode(record: &ResourceRecord) -> Option<(RouteKey, Route)> {
-    Some((record.key.name.as_str().parse().ok()?, record.spec.decode_known().unwrap_or_default()))
 }

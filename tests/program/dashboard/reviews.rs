@@ -95,7 +95,7 @@ impl Dashboard {
     }
 
     async fn last_change(&self) -> Value {
-        self.cluster.json("history --limit 1").await[0]["revision"].take()
+        self.cluster.json("history --limit 1").await[0]["revision"].clone()
     }
 
     async fn open_action(&self, action: &Action, language: &str) {
@@ -160,7 +160,9 @@ impl Dashboard {
         self.open_action(action, "en").await;
         self.browser.value("document.querySelectorAll('[name^=confirm]').forEach(box => box.click())").await;
         self.browser.until("#action code", "--yes").await;
-        self.browser.click(&format!("{BUTTON}:enabled"), "").await;
+        let button = format!("document.querySelector('{BUTTON}:enabled')");
+        self.browser.until_true(&format!("!!{button}")).await;
+        self.browser.value(&format!("{button}.click()")).await;
         self.browser.until_true("!location.pathname.endsWith('action')").await;
     }
 

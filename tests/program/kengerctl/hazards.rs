@@ -93,9 +93,9 @@ async fn a_prompt_confirms_only_the_hazards_that_it_has_shown() {
 }
 
 /// Starts a member that rejects the fields of reviews as unknown.
-async fn older_member(respond: impl Fn(&Value) -> Reply + Send + Sync + 'static) -> Member {
+pub(super) async fn older_member(respond: impl Fn(&Value) -> Reply + Send + Sync + 'static) -> Member {
     Member::start(move |_, request| {
-        let body = request.json();
+        let body = if request.method == "GET" { Value::Null } else { request.json() };
         match ["confirm", "dry_run"].into_iter().find(|field| body.get(field).is_some()) {
             Some(field) => rejection(&ApiError::invalid(field, "unknown field")),
             None => respond(&body),
@@ -104,10 +104,15 @@ async fn older_member(respond: impl Fn(&Value) -> Reply + Send + Sync + 'static)
     .await
 }
 
+/// Returns whether an [`older_member`] has rejected each write.
+pub(super) fn has_changed_nothing(member: &Member) -> bool {
+    member.seen().iter().all(|request| request.method == "GET" || request.json().get("confirm").is_some())
+}
+
 #[tokio::test]
 async fn a_member_without_checks_makes_the_change_but_no_dry_run() {
     let member = older_member(|_| ok(&node_json(8080))).await;
-    let deregister = ["node", "deregister", "demo", "127.0.0.1:8080"];
+    let deregister = ["node", "deregister", "demo", "127.0.0.1:8080", "-q"];
     let ran = run(&member.url(), &deregister).await;
     assert!(ran.code == 0 && ran.err.contains("has made no checks"), "{}", ran.err);
 
@@ -135,5 +140,25 @@ async fn a_member_without_checks_still_opens_a_path_only_with_yes() {
             "{}",
             ran.err
         );
+    }
+}
+
+#[tokio::test]
+async fn the_review_finds_a_guard_and_a_loop_among_many_hosts() {
+    let cluster = Cluster::start(1).await;
+    let host = |number| format!("[route.'h{number}.test']\nnamespace = 'web'\nallow_from = ['::1']\n");
+    let link = |number| format!("[route.'r{number}.test']\nredirect = 'https://r{}.test'\n", number + 1);
+    let file = cluster.directory().join("routes.toml");
+    std::fs::write(&file, String::from_iter((0..50).map(host).chain((0..12).map(link)))).unwrap();
+    cluster.json(&format!("apply {}", file.display())).await;
+
+    for (command, expected) in [
+        ("open.test web", 73),
+        ("closed.test web --allow-from ::1", 0),
+        ("r12.test --redirect https://r0.test", 65),
+        ("r12.test --redirect https://h0.test", 0),
+    ] {
+        let (code, _, errors) = cluster.ctl(&format!("route set {command} --dry-run")).await;
+        assert_eq!(code, expected, "{command}: {errors}");
     }
 }

@@ -295,13 +295,13 @@ fn namespaces() -> Reply {
 
 #[tokio::test]
 async fn a_namespace_with_nodes_is_deleted_only_with_confirmation() {
-    let member = Member::answering(namespaces()).await;
+    let member = hazards::older_member(|_| namespaces()).await;
     let ran = run(&member.url(), &["ns", "delete", "web"]).await;
     assert_eq!(ran.code, 64);
     assert!(ran.err.contains("has 3 nodes, 2 online") && ran.err.contains("--yes"), "{}", ran.err);
     let ran = run(&member.url(), &["ns", "delete", "shop"]).await;
     assert_eq!(ran.code, 66, "{}", ran.err);
-    assert!(member.seen().iter().all(|request| request.method == "GET"), "nothing was deleted");
+    assert!(hazards::has_changed_nothing(&member));
     let ran = run(&member.url(), &["ns", "delete", "web", "--yes"]).await;
     assert_eq!((ran.code, ran.out.as_str()), (0, "namespace \"web\" deleted\n"));
     assert_eq!(member.seen().last().unwrap().json(), json!({"name": "web"}));
@@ -346,12 +346,12 @@ async fn on_a_terminal(mut command: Command, answer: &'static [u8]) -> (i32, Str
 
 #[tokio::test]
 async fn a_question_on_the_terminal_can_be_answered_with_no() {
-    let member = Member::answering(namespaces()).await;
+    let member = hazards::older_member(|_| namespaces()).await;
     let (code, shown) = on_a_terminal(kengerctl(&member.url(), &["ns", "delete", "web"]), b"n\n").await;
     assert_eq!(code, 1, "{shown}");
     assert!(shown.contains("has 3 nodes, 2 online; delete it with all of them? [y/N]"), "{shown}");
     assert!(shown.contains("nothing was done"), "{shown}");
-    assert!(member.seen().iter().all(|request| request.method == "GET"));
+    assert!(hazards::has_changed_nothing(&member));
     let (code, shown) = on_a_terminal(kengerctl(&member.url(), &["ns", "delete", "web"]), b"y\n").await;
     assert_eq!(code, 0, "{shown}");
     assert_eq!(member.seen().last().unwrap().method, "POST");

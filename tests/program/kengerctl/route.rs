@@ -48,7 +48,7 @@ async fn set_changes_only_the_named_options() {
         ("set shop.test http://127.0.0.1:3000", 64, "node register"),
         ("set shop.test/api --rate 50", 64, "such as 50/s"),
         ("set shop.test/api --request-header Connection:upgrade", 64, "manages framing"),
-        ("set shop.test --redirect https://shop.test", 64, "loop"),
+        ("set shop.test --redirect https://shop.test", 65, "loop"),
         ("set shop.test/api web --if-revision 1", 73, "revision"),
         ("delete shop.test/api --exact", 66, "no route \"shop.test=/api\""),
     ] {
@@ -305,7 +305,7 @@ async fn a_more_specific_host_that_escapes_a_maintenance_is_named() {
         assert_eq!(named, open, "{arguments}");
     }
 
-    let (_, _, remarks) = cluster.ctl("route set f.staging.test web --allow-from ::1").await;
+    let (_, _, remarks) = cluster.ctl("route set f.staging.test office --allow-from ::1").await;
     assert!(remarks.contains("f.staging.test stays open during the maintenance;"), "{remarks}");
 
     let ran = apply(&cluster, "--dry-run", "[route.'e.staging.test']\nnamespace = 'web'").await;

@@ -82,7 +82,10 @@ async fn a_typo_in_a_split_or_rollout_changes_nothing() {
 
     let (code, _, err) = cluster.ctl("split set web v1=90%, v2=5%, v3=5% --rule cookie:beta=1=v4").await;
     assert_eq!(code, 0, "{err}");
-    assert!(err.contains("no node of version \"v3\"") && err.contains("=v4 has no effect"), "{err}");
+    assert!(
+        err.contains("v3 has 5% of \"web\", but no node") && err.contains("rules for v4 have no effect"),
+        "{err}"
+    );
 }
 
 #[tokio::test]

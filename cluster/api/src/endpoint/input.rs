@@ -47,6 +47,17 @@ pub(crate) trait Input: Sized + Send + 'static {
     fn describe(description: &mut Description<'_>);
 }
 
+/// A `POST` ignores its query. With `dry_run` there, that would make a change which the caller only wants to see.
+pub(super) fn reject_dry_run_parameter(head: &Parts) -> Result<(), HttpError> {
+    let query = head.uri.query().filter(|_| head.method == Method::POST).unwrap_or_default();
+    match form_urlencoded::parse(query.as_bytes()).any(|(name, _)| name == "dry_run") {
+        true => {
+            Err(HttpError::invalid("dry_run", "belongs in the body, not in the query; nothing was changed"))
+        }
+        false => Ok(()),
+    }
+}
+
 /// Parses in a blocking thread. The main runtime must stay free, and in the read pool, reads would delay a batch of heartbeats.
 pub(super) async fn parse_large<S: Source, I: Input>(
     turn: Turn,

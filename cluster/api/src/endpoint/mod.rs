@@ -102,6 +102,7 @@ fn documented<S: Source, R: Requirement, I: Input, O: Reply>(
     let serve: Serve = Arc::new(move |api, caller, head, body| {
         Box::pin(async move {
             let caller = Authorized::new(caller)?;
+            input::reject_dry_run_parameter(head)?;
             let input = if body.len() > SMALL_BODY_MAX_BYTES {
                 input::parse_large::<S, I>(api.limits.parse_turn(&caller).await, head, body).await?
             } else {

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use kenger_cluster::state::{Command, NamespaceRecord, Output, Proposal, State};
 use kenger_cluster::{Committed, Preview};
-use kenger_types::review::{Review, Terms};
+use kenger_types::review::{Confirmed, Hazard, Review, Terms};
 use kenger_types::{NodeId, Revision};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::{At, Result, Reviewed, propose};
@@ -49,7 +50,7 @@ pub(super) async fn make(api: &Api, caller: &Caller, command: Command, terms: &T
     api.member().wait_for_first_revision().await;
     // Also before the turn: without a quorum, the requests would wait for each other's timeouts.
     api.prepare_read(false).await?;
-    let turn = match Preview::may_write_routes(&command) && !terms.dry_run {
+    let turn = match Preview::may_write_routes(&command) {
         true => Some(api.route_turn.lock().await),
         false => None,
     };
@@ -59,30 +60,44 @@ pub(super) async fn make(api: &Api, caller: &Caller, command: Command, terms: &T
 
     let before = api.member().state();
     let proposal = Proposal::new(api.member().wall_clock().unix_ms(), command.clone()).by(caller.actor());
-    let preview = Preview::new(&before, proposal)?;
     let confirmed = terms.confirm.clone().unwrap_or_default();
     let mut review = Review::default();
-    review.hazards = preview.check(&confirmed)?;
+    let preview;
+    (preview, review.hazards) = check(Arc::clone(&before), proposal, confirmed.clone()).await?;
 
     let write = async {
+        let _turn = turn;
         if terms.dry_run {
             return Ok::<_, HttpError>(None);
         }
-        let _turns = (turn, api.limits.proposal_turn(caller).await);
+        let _turn = api.limits.proposal_turn(caller).await;
         Ok(Some(api.member().propose_reviewed(command, caller.actor(), &confirmed).await??))
     };
     let (committed, failing) = tokio::try_join!(write, async { Ok(failing_nodes(api, &preview).await) })?;
-    review.remarks = preview.remarks(&failing);
+    let remarking = spawn_blocking(move || (preview.remarks(&failing), preview.into_result()));
+    let (remarks, (output, after)) = remarking.await.map_err(|_| HttpError::internal())?;
+    review.remarks = remarks;
 
     Ok(match committed {
         Some(Committed { revision, output }) => {
             Made { revision, output, state: api.member().state(), review }
         }
-        None => {
-            let (output, after) = preview.into_result();
-            Made { revision: before.revision(), output, state: Arc::new(after), review }
-        }
+        None => Made { revision: before.revision(), output, state: Arc::new(after), review },
     })
+}
+
+/// Works in a blocking thread, because a review of thousands of routes would delay the heartbeats of Raft.
+async fn check(
+    before: Arc<State>,
+    proposal: Proposal,
+    confirmed: Confirmed,
+) -> Result<(Preview, Vec<Hazard>)> {
+    let checking = spawn_blocking(move || {
+        let preview = Preview::new(&before, proposal)?;
+        let hazards = preview.check(&confirmed)?;
+        Ok((preview, hazards))
+    });
+    checking.await.map_err(|_| HttpError::internal())?
 }
 
 /// As [`make`], for a command that services send for their own nodes at each stop. Only an operator's is reviewed.

@@ -32,9 +32,12 @@ fn check_shape(found: &Value, expected: &Value, at: &str) {
         (Value::Null, _) | (_, Value::Null) => {}
         (Value::Object(_), Value::Object(_)) if at.ends_with(".metadata") || at.ends_with(".args") => {}
         (Value::Object(found), Value::Object(expected)) => {
+            // Remarks depend on the nodes, which an example does not describe.
+            let mut found = found.clone();
+            found.remove("remarks");
             let keys = |object: &serde_json::Map<String, Value>| object.keys().cloned().collect::<Vec<_>>();
-            assert_eq!(keys(found), keys(expected), "{at}");
-            for (key, value) in found {
+            assert_eq!(keys(&found), keys(expected), "{at}");
+            for (key, value) in &found {
                 check_shape(value, &expected[key], &format!("{at}.{key}"));
             }
         }

@@ -191,10 +191,10 @@ async fn the_request_of_each_action_is_valid_and_its_command_names_the_same_valu
             json!({"v1": 90, "v2": 10}),
         ),
         ("do=clear", "split clear web", "/split", Value::Null),
-        ("do=pause", "rollout pause web", "/state", json!("paused")),
-        ("do=resume", "rollout resume web", "/state", json!("running")),
-        ("do=promote", "rollout promote web --from-step=1", "/step", json!(2)),
-        ("do=abort", "rollout abort web", "/state", json!("aborted")),
+        ("do=pause", "rollout pause web --rollout=ID", "/state", json!("paused")),
+        ("do=resume", "rollout resume web --rollout=ID", "/state", json!("running")),
+        ("do=promote", "rollout promote web --from-step=1 --rollout=ID", "/step", json!(2)),
+        ("do=abort", "rollout abort web --rollout=ID", "/state", json!("aborted")),
     ];
     let cookie = log_in(&server, ADMIN).await;
     for (query, command, pointer, expected) in checks {
@@ -205,6 +205,8 @@ async fn the_request_of_each_action_is_valid_and_its_command_names_the_same_valu
             })
             .await;
         }
+        let rollouts = server.get("/api/upstream/rollout/list").await;
+        let command = command.replace("ID", &rollouts.data()[0]["rollouts"][0]["id"].to_string());
         let dialog = page(&server, &format!("/ui/action?ns=web&{query}")).await.text;
         assert!(dialog.contains(&format!("kengerctl {command}</code>")), "{command}: {dialog}");
         let done = confirm(&server, &cookie, &dialog).await;

@@ -96,7 +96,7 @@ async fn an_editor_never_overwrites_a_change_that_it_has_not_shown() {
 async fn routes_and_policies_are_validated_before_they_are_saved() {
     let browser = Browser::start().await;
     let add = json!({"do": "route", "new-name": "https://Shop.test/api/", "target": "web", "text": "compress = true"});
-    browser.change(add.clone(), &["The namespace web is created", "| kengerctl apply -"]).await;
+    browser.change(add.clone(), &["did not exist and is created", "| kengerctl apply -"]).await;
     let route = browser.resource("route").await;
     assert_eq!(route["name"], "shop.test/api");
     assert_eq!(route["spec"], json!({"namespace": "web", "compress": true}));
@@ -135,13 +135,13 @@ async fn a_change_that_opens_a_path_needs_a_tick() {
             _ => json!({"do": "undo", "revision": listed.data()[0]["mod_revision"].to_string()}),
         };
 
-        fields["allow-open"] = "the tick of another text".into();
+        fields["confirm.loses_allow_list"] = "the tick of another text".into();
         let dialog = browser.preview(fields.clone()).await;
         assert!(is_disabled(&dialog) && dialog.contains("would be served without an allow list"), "{dialog}");
         assert_eq!(confirm(&browser.server, &browser.cookie, &dialog).await.status, 409);
 
-        let checkbox = &dialog[dialog.find(r#"name="allow-open""#).unwrap()..];
-        fields["allow-open"] = attribute(checkbox, "value").into();
+        let checkbox = &dialog[dialog.find(r#"name="confirm.loses_allow_list""#).unwrap()..];
+        fields["confirm.loses_allow_list"] = attribute(checkbox, "value").into();
         assert!(!is_disabled(&browser.preview(fields.clone()).await));
         browser.change(fields, &[" --yes"]).await;
     }

@@ -63,9 +63,14 @@ async fn rejected_batches_and_dry_runs_change_nothing() {
             let body = json!({"put": [policy("web", 2), second], "dry_run": dry_run});
             let response = server.post(RESOURCE_BATCH, body).await;
             assert_eq!(response.status, status, "{}", response.text);
-            assert!(response.json["message"].as_str().unwrap().contains(message), "{}", response.text);
+            let [field, text] =
+                ["field", "message"].map(|key| response.json[key].as_str().unwrap_or_default());
+            assert!(format!("{field}: {text}").contains(message), "{}", response.text);
         }
     }
+    let misplaced =
+        server.post(&format!("{RESOURCE_BATCH}?dry_run=true"), json!({"put": [policy("web", 2)]})).await;
+    assert_eq!((misplaced.status, &misplaced.json["field"]), (400, &json!("dry_run")));
     let delete = vec![json!({"kind": "policy", "name": "web"}); RESOURCE_BATCH_MAX_WRITES + 1];
     assert_eq!(server.post(RESOURCE_BATCH, json!({"delete": delete})).await.error(), "payload_too_large");
 

@@ -51,7 +51,7 @@ async fn all_spellings_of_a_key_name_one_route() {
 
     for (second, status, cause) in [
         (route("A.test/", "web"), 409, "twice"),
-        (route("b.test:443", "web"), 400, "put[1].name"),
+        (route("b.test:443", "web"), 400, "route \"b.test:443\""),
         (route("b.test", "missing"), 404, "no namespace"),
     ] {
         assert_rejected(

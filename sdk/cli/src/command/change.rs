@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::args::ChangeFlags;
 use crate::confirm::{ask, has_terminal};
 use crate::error::{CommandError, describe_hazards};
-use crate::output::{Output, plain};
+use crate::output::{Output, note, plain};
 
 /// Maximum number of requests for one change. Hazards that others keep changing must not ask for ever.
 const ATTEMPTS_MAX: usize = 8;
@@ -193,7 +193,7 @@ impl<'a> Change<'a> {
         }
 
         if let Some(member) = older_member {
-            self.output.remark(&format!(
+            note(&format!(
                 "warning: {member} runs an earlier release, and has made no checks of this change"
             ));
         }

@@ -1,6 +1,6 @@
 //! The command `ns`.
 
-use kenger_sdk::Client;
+use kenger_sdk::{Client, Consistency};
 use kenger_types::api::{NamespaceAdd, NamespaceDelete, NamespaceUpdate};
 use kenger_types::{Namespace, NamespaceName, Revision};
 use serde_json::json;
@@ -9,8 +9,9 @@ use super::change::Change;
 use super::{consistency, gateway, remark_staleness};
 use crate::args::{ChangeFlags, NsCommand, NsUpdateArgs};
 use crate::clock;
+use crate::confirm::confirm;
 use crate::error::CommandError;
-use crate::output::{Output, Table, since};
+use crate::output::{Output, Table, count, since};
 
 pub(super) async fn run(client: &Client, command: NsCommand, output: Output) -> Result<(), CommandError> {
     match command {
@@ -99,10 +100,30 @@ async fn delete(
     output: Output,
 ) -> Result<(), CommandError> {
     let body = NamespaceDelete { name: Some(name.clone()), if_revision, ..NamespaceDelete::default() };
-    match Change::new(client, flags, output).make(async |client| client.delete_namespace(&body).await).await {
+    let change = Change::new(client, flags, output);
+    let request = async |reviewing: &Client| {
+        if change.is_unchecked() && !change.is_dry_run() && !flags.yes {
+            confirm_nodes(client, &name).await?;
+        }
+        Ok::<_, CommandError>(reviewing.delete_namespace(&body).await?)
+    };
+
+    match change.make(request).await {
         // Scripts know this case by the exit code of a missing `--yes`.
         Err(hazards @ CommandError::Hazards(_)) => return Err(CommandError::Usage(hazards.message())),
         other => other?,
     }
     output.done(&json!({ "name": name }), || format!("namespace {name:?} deleted"))
+}
+
+/// A member without reviews would delete the nodes unasked, which cannot be undone.
+async fn confirm_nodes(client: &Client, name: &NamespaceName) -> Result<(), CommandError> {
+    let all = client.namespaces(Consistency::Linearizable).await?.data;
+    let found = all.iter().find(|namespace| namespace.name == *name);
+    let namespace = found.ok_or_else(|| CommandError::NotFound(format!("there is no namespace {name:?}")))?;
+
+    let nodes = namespace.node_count.unwrap_or(0);
+    let online = namespace.online_count.unwrap_or(0);
+    let fact = format!("namespace {name:?} has {}, {online} online", count(nodes, "node"));
+    confirm(&fact, "delete it with all of them", nodes == 0)
 }

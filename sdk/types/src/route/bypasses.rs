@@ -28,8 +28,8 @@ pub struct Bypass {
     pub guard: RouteKey,
 }
 
-/// Returns the bypasses that a change creates. A path that was closed on one host and open on another before gives no further
-/// one. `before` and `after` must have all routes of each of their hosts.
+/// Returns the bypasses that a change creates. A path that was closed on one host, and on another had no restriction of any
+/// kind, gives no further one. `before` and `after` must have all routes of each of their hosts.
 pub fn new_bypasses(before: &Routes, after: &Routes, is_closed: fn(&Route) -> bool) -> BTreeSet<Bypass> {
     if !after.values().any(is_closed) {
         return BTreeSet::new();
@@ -53,12 +53,19 @@ pub fn new_bypasses(before: &Routes, after: &Routes, is_closed: fn(&Route) -> bo
                     entrances.iter().filter(|it| is_changed(guard.key) || is_changed(it.key)).peekable();
                 if concerned.peek().is_none()
                     || after.resolve(guard, pages, |_| true).is_none()
-                    || (was_guarded && before.is_open(service, pages))
+                    || (was_guarded && before.is_public(service, pages))
                 {
                     continue;
                 }
 
-                let open = concerned.filter_map(|entrance| after.open_path(entrance, pages)).take(HOSTS_MAX);
+                let open = concerned.filter_map(|entrance| {
+                    let path = after.open_path(entrance, pages)?;
+                    let is_known = was_guarded
+                        && before.has_open_path(service, pages, entrance.key, &path)
+                        && !after.serves_everybody(entrance, pages);
+                    (!is_known).then_some(path)
+                });
+                let open = open.take(HOSTS_MAX);
                 bypasses.extend(open.map(|path| Bypass { path, guard: guard.key.clone() }));
             }
         }
@@ -141,18 +148,58 @@ impl<'a> Ways<'a> {
         open.filter_map(move |(served, ways)| Some((pages.intersection(*served)?, ways.as_slice())))
     }
 
-    fn is_open(&self, service: &Service<'a>, pages: Pages<'a>) -> bool {
-        let mut entrances = self.entrances(service, pages).filter(|(served, _)| *served == pages);
-        entrances.any(|(_, ways)| ways.iter().any(|way| self.open_path(way, pages).is_some()))
+    /// Returns whether some host serves the pages to everybody.
+    fn is_public(&self, service: &Service<'a>, pages: Pages<'a>) -> bool {
+        self.entrances(service, pages)
+            .any(|(served, ways)| served == pages && ways.iter().any(|way| self.serves_everybody(way, pages)))
+    }
+
+    fn serves_everybody(&self, way: &Way<'_>, pages: Pages<'_>) -> bool {
+        let is_free = |route: &&Route| !(self.is_closed)(route) && !route.is_restricted();
+        self.resolve(way, pages, |resolved| resolved.values().all(is_free)).is_some()
+    }
+
+    /// Returns whether the route with this key has `path` as its [open path](Self::open_path).
+    fn has_open_path(
+        &self,
+        service: &Service<'a>,
+        pages: Pages<'a>,
+        key: &RouteKey,
+        path: &RouteKey,
+    ) -> bool {
+        self.entrances(service, pages).any(|(_, ways)| {
+            let found = ways.binary_search_by_key(&key, |way| way.key);
+            found.is_ok_and(|position| self.open_path(&ways[position], pages).as_ref() == Some(path))
+        })
     }
 
     /// Returns the host and path at which a route serves the pages, unless their requests must pass a closed route.
     fn open_path(&self, way: &Way<'_>, pages: Pages<'_>) -> Option<RouteKey> {
-        self.resolve(way, pages, |resolved| !resolved.values().any(|route| (self.is_closed)(route)))
+        let open = |pages: Pages<'_>| {
+            self.resolve(way, pages, |resolved| !resolved.values().any(|route| (self.is_closed)(route)))
+        };
+        // Many servers ignore case. A restriction covers `/ADMIN` too, but a redirect or another open route at `/admin` does not.
+        open(pages).or_else(|| {
+            self.look_up(way, pages, |resolved| resolved.found.value.namespace != way.route.namespace)?;
+            let own = Pages::of(way.key, way.route).path;
+            let rest = pages.path.strip_prefix(own)?;
+            let spellings = [rest.to_ascii_uppercase(), rest.to_ascii_lowercase()];
+            spellings.iter().find_map(|rest| open(Pages { path: &format!("{own}{rest}"), ..pages }))
+        })
     }
 
     /// Returns the host and path at which a route serves the pages, if their requests reach it and meet the condition.
     fn resolve(
+        &self,
+        way: &Way<'_>,
+        pages: Pages<'_>,
+        condition: impl Fn(&Resolution<'_, '_, &Route>) -> bool,
+    ) -> Option<RouteKey> {
+        self.look_up(way, pages, |resolved| resolved.found.key == way.key && condition(resolved))
+    }
+
+    /// The same, whichever route the requests reach.
+    fn look_up(
         &self,
         Way { key, route }: &Way<'_>,
         pages: Pages<'_>,
@@ -167,7 +214,7 @@ impl<'a> Ways<'a> {
         let host = key.host.as_str().replace('*', ANY);
 
         let resolved = self.resolvers.get(&key.group)?.resolve(host.as_bytes(), target.as_bytes()).ok()?;
-        if resolved.found.key != *key || !condition(&resolved) {
+        if !condition(&resolved) {
             return None;
         }
         let path = if path.is_empty() { "/".parse() } else { path.parse() };
@@ -220,6 +267,12 @@ mod tests {
             ("a.test/admin! b.test~", "a.test/admin! b.test", "b.test/admin"),
             ("a.test/admin! b.test>", "a.test/admin! b.test", "b.test/admin"),
             ("a.test/admin! b.test=/admin!", "a.test/admin! b.test=/admin! b.test", "b.test/admin"),
+            // Other routes take only one spelling away.
+            ("a.test/admin!", "a.test/admin! b.test b.test/admin~", "b.test/ADMIN"),
+            ("a.test/admin!", "a.test/admin! b.test b.test/admin>", "b.test/ADMIN"),
+            ("a.test/admin/1!", "a.test/admin/1! b.test b.test/admin/1>", "b.test/ADMIN/1"),
+            ("a.test/API!", "a.test/API! b.test b.test/API>", "b.test/api"),
+            ("a.test/admin!", "a.test/admin! b.test b.test/admin", "b.test/admin"),
             // Prefixes that are stripped.
             ("a.test/admin!", "a.test/admin! b.test/v1<", "b.test/v1/admin"),
             ("a.test/admin!<", "a.test/admin!< b.test", "b.test"),
@@ -234,6 +287,29 @@ mod tests {
     }
 
     #[test]
+    fn a_host_with_another_kind_of_restriction_does_not_make_pages_public() {
+        let with_password = |text| {
+            let mut routes = routes(text);
+            let users = json!({"ann": format!("$apr1$salt${}", "a".repeat(22))});
+            routes.get_mut(&"b.test".parse().unwrap()).unwrap().passwords =
+                serde_json::from_value(users).unwrap();
+            routes
+        };
+        let before = with_password("a.test! b.test");
+        let paths = |after| {
+            let bypasses = new_bypasses(&before, &with_password(after), |route| route.allow_from.is_some());
+            Vec::from_iter(bypasses.iter().map(|bypass| bypass.path.to_string()))
+        };
+
+        assert_eq!(paths("a.test! b.test c.test"), ["c.test"]);
+        assert!(paths("a.test! b.test b.test/api~").is_empty());
+
+        let without_password =
+            new_bypasses(&before, &routes("a.test! b.test"), |route| route.allow_from.is_some());
+        assert_eq!(without_password.len(), 1);
+    }
+
+    #[test]
     fn other_changes_give_no_bypass() {
         for (before, after) in [
             ("a.test/admin!", "a.test/admin! a.test"),
@@ -241,8 +317,7 @@ mod tests {
             ("a.test/admin!", "a.test/admin! b.test/api b.test/administrator b.test=/"),
             ("a.test b.test", "a.test a.test/admin! b.test b.test/admin!"),
             ("a.test/admin! b.test/admin!", "a.test/admin! b.test/admin! b.test"),
-            ("a.test/admin!", "a.test/admin! b.test b.test/admin~"),
-            ("a.test/admin!", "a.test/admin! b.test b.test/admin>"),
+            ("a.test/admin! b.test b.test/admin>", "a.test/admin! b.test b.test/admin> b.test/api"),
             ("a.test/admin!", "a.test/admin! b.test!"),
             // The gateway applies the restriction to both.
             ("a.test/admin!", "a.test/admin! a.test/v1<"),

@@ -83,13 +83,6 @@ impl RouteKey {
         key.to_string().parse::<ResourceName>()?;
         Ok(key)
     }
-
-    /// Returns whether `other` has the same group and host, and no path that this key does not match.
-    pub fn contains(&self, other: &Self) -> bool {
-        let below = other.path.as_str().strip_prefix(self.path.as_str().trim_end_matches('/'));
-        let is_below = !self.exact && below.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-        self == other || (is_below && (&self.group, &self.host) == (&other.group, &other.host))
-    }
 }
 
 /// Schemes are case-insensitive (RFC 3986, section 3.1).

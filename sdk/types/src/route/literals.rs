@@ -37,10 +37,11 @@ pub fn path_pattern(key: &RouteKey) -> Option<Reason> {
     }
 }
 
-/// Returns whether a path's only pattern is a `$name`. That may be meant as it is, as the operation in FHIR's `/$export`.
+/// Returns whether a path's only pattern is a `$name` or a segment `$`. These may be meant as they are, as in FHIR's `/$export`.
 pub fn may_be_literal(key: &RouteKey) -> bool {
     let path = key.path.as_str();
-    path.split('/').any(is_pattern) && !path.split('/').any(is_certain_pattern) && !path.ends_with('$')
+    let has_anchor = path.ends_with('$') && !path.ends_with("/$");
+    path_pattern(key).is_some() && !path.split('/').any(is_certain_pattern) && !has_anchor
 }
 
 fn is_pattern(segment: &str) -> bool {
@@ -152,6 +153,15 @@ mod tests {
             "/文档",
         ] {
             assert_eq!(text(path, json!({})), "", "{path}");
+        }
+    }
+
+    #[test]
+    fn only_a_dollar_that_starts_a_segment_may_be_literal() {
+        for (path, expected) in
+            [("/fhir/$export", true), ("/$/", true), ("/api$", false), ("/:id/$", false), ("/api", false)]
+        {
+            assert_eq!(may_be_literal(&path.parse().unwrap()), expected, "{path}");
         }
     }
 

@@ -27,8 +27,8 @@ reasons! {
         "{paths} would serve the same pages as {guards}, without an allow list",
         "{paths} 将提供与 {guards} 相同的页面，且不受允许列表限制";
     restrict_each_host()
-        "restrict the path on each host of the namespace, or redirect the other hosts",
-        "请在该命名空间的每个主机上限制此路径，或把其他主机改为重定向";
+        "restrict the path on each host of the namespace (confirm this until the last one has it), or redirect the other hosts",
+        "请在该命名空间的每个主机上限制此路径（在最后一个主机之前都需确认），或把其他主机改为重定向";
     restricts_literal_path(routes: Text)
         "routes have no variables, so the restriction of {routes} would cover only a path with that very \"$\"",
         "路由不支持变量，因此 {routes} 的限制只作用于确实带有“$”的路径";
@@ -107,9 +107,9 @@ reasons! {
         "“{ns}”中有流量比例的版本都没有在线节点（在线版本：{online}）";
     start_node_first() "start a node first, or correct the version", "请先启动节点，或更正版本";
     renames_live_namespace(ns: Text, new_name: Text)
-        "the nodes of \"{ns}\" send their heartbeats under that name, so \"{new_name}\" would lose them, and its routes would \
+        "the nodes of \"{ns}\" register and send heartbeats under that name, so \"{new_name}\" would lose them, and its routes would \
          respond with 503",
-        "“{ns}”的节点仍以该名称发送心跳，因此“{new_name}”将失去这些节点，它的路由将返回 503";
+        "“{ns}”的节点以该名称注册并发送心跳，因此“{new_name}”将失去这些节点，它的路由将返回 503";
     move_nodes_first()
         "start the service under the new name instead, and then point its routes there",
         "请改为以新名称启动服务，再把路由指向它";
