@@ -143,9 +143,15 @@ fn returning_aliases<'a>(newer: &'a Routes, restored: &Routes) -> Vec<(RouteKey,
     let kinds: [fn(&Route) -> bool; 2] =
         [|route| route.passwords.is_some(), |route| route.allow_from.is_some()];
 
+    // A site may have moved to a host that the backup lacks.
+    let sites = BTreeSet::from_iter(restored.keys().map(|key| (&key.group, &key.host)));
+    let moved = newer.iter().filter(|(key, _)| !sites.contains(&(&key.group, &key.host)));
+    let both: Routes =
+        restored.iter().chain(moved).map(|(key, route)| (key.clone(), route.clone())).collect();
+
     let mut aliases = Vec::new();
     for (is_closed, kind) in kinds.into_iter().zip([Restriction::PASSWORD, Restriction::ALLOW_LIST]) {
-        for bypass in new_bypasses(newer, restored, is_closed) {
+        for bypass in new_bypasses(newer, &both, is_closed) {
             let is_forwarded = in_newer(&bypass.path).is_some_and(|route| route.namespace.is_some());
             let mut restrictions = in_newer(&bypass.guard).into_iter().flat_map(Restriction::of);
             if let Some(restriction) = restrictions.find(|it| it.name() == kind).filter(|_| !is_forwarded) {
@@ -289,6 +295,8 @@ mod tests {
         for (backup, newer, expected) in [
             ("a.test b.test", "a.test a.test/x,ann:1", "a.test a.test/x,ann:1 b.test b.test/x,ann:1"),
             ("a.test b.test", "a.test,10.0.0.1 b.test,redirect", "a.test,10.0.0.1 b.test,10.0.0.1"),
+            ("old.test", "new.test,ann:1", "old.test,ann:1"),
+            ("old.test", "new.test new.test/x,ann:1 old.test,redirect", "old.test old.test/x,ann:1"),
             // It was open all the time, also if the namespace has another name now.
             ("a.test b.test", "a.test,new,ann:1 b.test,new", "a.test,ann:1 b.test"),
             ("a.test b.test", "a.test,ann:1 c.test", "a.test,ann:1 b.test"),
