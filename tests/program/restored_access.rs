@@ -333,3 +333,23 @@ async fn newer_passwords_and_allow_lists_stay_and_what_goes_back_is_listed_first
         assert!(["first-", "second-", "apr1"].iter().all(|secret| !shown.contains(secret)), "{shown}");
     }
 }
+
+#[tokio::test]
+async fn a_service_that_has_moved_and_was_renamed_returns_with_its_restriction() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.json("route set shop.test shop").await;
+    cluster.json("route set shop.test/stats stats --strip-prefix").await;
+    let file = back_up(&cluster, "older.backup").await;
+
+    cluster.json("route delete shop.test/stats --yes").await;
+    cluster.json("ns update stats --rename reports").await;
+    cluster.json("route set reports.test reports --allow-from 127.0.0.1").await;
+    let newer = routes(&cluster).await;
+
+    cluster.kill(1);
+    let output = restore(&mut cluster, &[&file]).await;
+    assert!(output.contains("route shop.test/stats keeps its newer allow list"), "{output}");
+    let restored = routes(&cluster).await;
+    assert_eq!(restored["shop.test/stats"]["allow_from"], newer["reports.test"]["allow_from"]);
+    assert_eq!(restored["shop.test"], newer["shop.test"]);
+}

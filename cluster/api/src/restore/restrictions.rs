@@ -34,7 +34,7 @@ impl<'a> Restriction<'a> {
         }
     }
 
-    /// Returns whether the route rejects everybody whom this restriction rejects.
+    /// Returns whether the route rejects each visitor whom this restriction rejects.
     fn is_met_by(self, route: &Route) -> bool {
         Restriction::of(route).any(|other| match (self, other) {
             (Self::Passwords(valid), Restriction::Passwords(users)) => {
@@ -78,12 +78,24 @@ impl<'a> Restriction<'a> {
 pub(super) fn keep(restored: &State, newer: &State) -> Result<(Vec<ResourceWrite>, Vec<String>), Invalid> {
     let original = routes_of(restored);
     let mut routes = original.clone();
-    let kept = tighten(&mut routes, &routes_of(newer));
+    let kept = tighten(&mut routes, &with_former_namespaces(newer, restored));
 
     let changed = routes.iter().filter(|(key, route)| original.get(key) != Some(route));
     let writes = changed.map(|(key, route)| ResourceWrite::put(&key.to_string(), route));
     let lines = kept.iter().map(|(key, name)| format!("route {key} keeps its newer {name}"));
     Ok((writes.collect::<Result<_, _>>()?, lines.collect()))
+}
+
+/// Returns the routes of `newer`, in which a namespace that was renamed has its name of `restored`.
+fn with_former_namespaces(newer: &State, restored: &State) -> Routes {
+    let mut routes = routes_of(newer);
+    for ns in routes.values_mut().filter_map(|route| route.namespace.as_mut()) {
+        let renamed = newer.namespace(ns).filter(|_| restored.namespace(ns).is_none());
+        if let Some(former) = renamed.and_then(|namespace| restored.namespace_by_id(namespace.id)) {
+            *ns = former.name.clone();
+        }
+    }
+    routes
 }
 
 pub(super) fn routes_of(state: &State) -> Routes {
@@ -137,25 +149,36 @@ fn tighten(routes: &mut Routes, newer: &Routes) -> BTreeSet<(RouteKey, &'static 
     }
 }
 
-/// Returns the paths that `newer` does not forward, and at which `restored` serves the pages of a route that `newer` restricts.
+/// Returns the paths at which `restored` serves the pages of a route that `newer` restricts, to visitors whom that rejects.
+/// Those at which `newer` serves the same pages, or has its own restriction of that kind, are left out.
 fn returning_aliases<'a>(newer: &'a Routes, restored: &Routes) -> Vec<(RouteKey, Restriction<'a>)> {
     let in_newer = |path: &RouteKey| serving(newer, path).map(|key| &newer[key]);
-    let kinds: [fn(&Route) -> bool; 2] =
-        [|route| route.passwords.is_some(), |route| route.allow_from.is_some()];
 
     // A site may have moved to a host that the backup lacks.
     let sites = BTreeSet::from_iter(restored.keys().map(|key| (&key.group, &key.host)));
     let moved = newer.iter().filter(|(key, _)| !sites.contains(&(&key.group, &key.host)));
-    let both: Routes =
-        restored.iter().chain(moved).map(|(key, route)| (key.clone(), route.clone())).collect();
+    let both = Vec::from_iter(restored.iter().chain(moved));
 
     let mut aliases = Vec::new();
-    for (is_closed, kind) in kinds.into_iter().zip([Restriction::PASSWORD, Restriction::ALLOW_LIST]) {
-        for bypass in new_bypasses(newer, &both, is_closed) {
-            let is_forwarded = in_newer(&bypass.path).is_some_and(|route| route.namespace.is_some());
-            let mut restrictions = in_newer(&bypass.guard).into_iter().flat_map(Restriction::of);
-            if let Some(restriction) = restrictions.find(|it| it.name() == kind).filter(|_| !is_forwarded) {
-                aliases.push((bypass.path, restriction));
+    for kind in [Restriction::PASSWORD, Restriction::ALLOW_LIST] {
+        let of_kind = |route: &'a Route| Restriction::of(route).find(|it| it.name() == kind);
+        let guards = Vec::from_iter(newer.values().filter(|route| of_kind(route).is_some()));
+        // `new_bypasses` knows only open and closed. Maintenance marks the routes that are as strict as a newer one
+        // of their namespace.
+        let mark = |(key, route): (&RouteKey, &Route)| {
+            let peers = guards.iter().copied().filter(|guard| guard.namespace == route.namespace);
+            let mut marked = route.clone();
+            marked.maintenance = peers.filter_map(of_kind).any(|it| it.is_met_by(route));
+            (key.clone(), marked)
+        };
+
+        let before = newer.iter().map(mark).collect();
+        let after = both.iter().copied().map(mark).collect();
+        for bypass in new_bypasses(&before, &after, |route| route.maintenance) {
+            let Some(guard) = in_newer(&bypass.guard) else { continue };
+            let is_other = |route: &'a Route| route.namespace != guard.namespace && of_kind(route).is_none();
+            if in_newer(&bypass.path).is_none_or(is_other) {
+                aliases.extend(of_kind(guard).map(|restriction| (bypass.path, restriction)));
             }
         }
     }
@@ -297,6 +320,11 @@ mod tests {
             ("a.test b.test", "a.test,10.0.0.1 b.test,redirect", "a.test,10.0.0.1 b.test,10.0.0.1"),
             ("old.test", "new.test,ann:1", "old.test,ann:1"),
             ("old.test", "new.test new.test/x,ann:1 old.test,redirect", "old.test old.test/x,ann:1"),
+            ("a.test,www a.test/x,strip", "a.test,www x.test,ann:1", "a.test,www a.test/x,strip,ann:1"),
+            ("old.test,ann:1", "new.test,bob:1", "old.test,bob:1"),
+            ("old.test,10.0.0.0/8", "new.test,10.0.0.1", "old.test,10.0.0.1"),
+            // It is as strict as one of the newer hosts.
+            ("old.test,ann:1", "a.test,ann:1 b.test,bob:1", "old.test,ann:1"),
             // It was open all the time, also if the namespace has another name now.
             ("a.test b.test", "a.test,new,ann:1 b.test,new", "a.test,ann:1 b.test"),
             ("a.test b.test", "a.test,ann:1 c.test", "a.test,ann:1 b.test"),
