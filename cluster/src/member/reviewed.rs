@@ -3,12 +3,24 @@
 use futures_util::future::BoxFuture;
 use kenger_state::{Actor, Command, Schema};
 use kenger_types::review::Confirmed;
+use tokio::task::JoinError;
 
 use super::Member;
 use crate::leader::ReviewedOutcome;
 use crate::review::Preview;
 
 impl Member {
+    /// Runs long work, such as a [`Preview`] of thousands of routes, where it delays no heartbeat of Raft.
+    ///
+    /// # Errors
+    /// `work` panicked, or the runtime is shutting down.
+    pub async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        self.parts().leader.env.workers().run(work).await
+    }
+
     /// As [`Member::propose`], unless the command is invalid or has hazards that are not `confirmed`. The leader checks that atomically with
     /// the write, from [`Schema::V10`] on. Before, only the caller's own [`Preview`] does.
     ///

@@ -98,7 +98,7 @@ fn namespace_name(text: &str) -> Result<NamespaceName> {
     text.parse().map_err(|error| HttpError::invalid("ns", error))
 }
 
-/// The request of a dialog, to be answered by the operation that will get it.
+/// The request of a dialog, to be reviewed by the operation that will get it.
 #[derive(Clone, Copy)]
 struct DryRun<'a> {
     api: &'a Api,

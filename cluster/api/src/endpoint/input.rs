@@ -50,10 +50,13 @@ pub(crate) trait Input: Sized + Send + 'static {
 /// A `POST` ignores its query. With `dry_run` there, that would make a change which the caller only wants to see.
 pub(super) fn reject_dry_run_parameter(head: &Parts) -> Result<(), HttpError> {
     let query = head.uri.query().filter(|_| head.method == Method::POST).unwrap_or_default();
-    match form_urlencoded::parse(query.as_bytes()).any(|(name, _)| name == "dry_run") {
-        true => {
-            Err(HttpError::invalid("dry_run", "belongs in the body, not in the query; nothing was changed"))
-        }
+    match form_urlencoded::parse(query.as_bytes())
+        .any(|(name, _)| matches!(&*name, "dry_run" | "dry-run" | "dryRun"))
+    {
+        true => Err(HttpError::invalid(
+            "dry_run",
+            "is no query parameter, so nothing was changed; the endpoints with a dry run take it in the body",
+        )),
         false => Ok(()),
     }
 }

@@ -8,7 +8,6 @@ use kenger_cluster::state::{Command, NamespaceRecord, Output, Proposal, State};
 use kenger_cluster::{Committed, Preview};
 use kenger_types::review::{Confirmed, Hazard, Review, Terms};
 use kenger_types::{NodeId, Revision};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::{At, Result, Reviewed, propose};
@@ -63,7 +62,7 @@ pub(super) async fn make(api: &Api, caller: &Caller, command: Command, terms: &T
     let confirmed = terms.confirm.clone().unwrap_or_default();
     let mut review = Review::default();
     let preview;
-    (preview, review.hazards) = check(Arc::clone(&before), proposal, confirmed.clone()).await?;
+    (preview, review.hazards) = check(api, Arc::clone(&before), proposal, confirmed.clone()).await?;
 
     let write = async {
         let _turn = turn;
@@ -74,7 +73,7 @@ pub(super) async fn make(api: &Api, caller: &Caller, command: Command, terms: &T
         Ok(Some(api.member().propose_reviewed(command, caller.actor(), &confirmed).await??))
     };
     let (committed, failing) = tokio::try_join!(write, async { Ok(failing_nodes(api, &preview).await) })?;
-    let remarking = spawn_blocking(move || (preview.remarks(&failing), preview.into_result()));
+    let remarking = api.member().compute(move || (preview.remarks(&failing), preview.into_result()));
     let (remarks, (output, after)) = remarking.await.map_err(|_| HttpError::internal())?;
     review.remarks = remarks;
 
@@ -86,13 +85,13 @@ pub(super) async fn make(api: &Api, caller: &Caller, command: Command, terms: &T
     })
 }
 
-/// Works in a blocking thread, because a review of thousands of routes would delay the heartbeats of Raft.
 async fn check(
+    api: &Api,
     before: Arc<State>,
     proposal: Proposal,
     confirmed: Confirmed,
 ) -> Result<(Preview, Vec<Hazard>)> {
-    let checking = spawn_blocking(move || {
+    let checking = api.member().compute(move || {
         let preview = Preview::new(&before, proposal)?;
         let hazards = preview.check(&confirmed)?;
         Ok((preview, hazards))
