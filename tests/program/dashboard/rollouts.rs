@@ -52,7 +52,7 @@ async fn the_last_promotion_completes_the_rollout() {
     browser.until("#rollouts", "done, v2 has replaced v1").await;
 
     dashboard.open_dialog("ns/web?q=127.0.0.1:2", "Drain").await;
-    browser.until("dialog li.bad", r#"v2 has 100% of "web", but no node that serves"#).await;
+    browser.until("dialog li.bad", r#"* has 100% of "web", but no node that serves"#).await;
 }
 
 #[tokio::test]
