@@ -12,6 +12,9 @@ use kenger_types::route::{HostPattern, PasswordHash, Route, RouteKey, UserName, 
 
 type Routes = BTreeMap<RouteKey, Route>;
 
+/// No real host has this top-level domain (RFC 6761).
+const STAND_IN_SUFFIX: &str = ".newer.invalid";
+
 #[derive(Clone, Copy, PartialEq)]
 enum Restriction<'a> {
     Passwords(&'a BTreeMap<UserName, PasswordHash>),
@@ -154,10 +157,10 @@ fn tighten(routes: &mut Routes, newer: &Routes) -> BTreeSet<(RouteKey, &'static 
 fn returning_aliases<'a>(newer: &'a Routes, restored: &Routes) -> Vec<(RouteKey, Restriction<'a>)> {
     let in_newer = |path: &RouteKey| serving(newer, path).map(|key| &newer[key]);
 
-    // A site may have moved to a host that the backup lacks.
-    let sites = BTreeSet::from_iter(restored.keys().map(|key| (&key.group, &key.host)));
-    let moved = newer.iter().filter(|(key, _)| !sites.contains(&(&key.group, &key.host)));
-    let both = Vec::from_iter(restored.iter().chain(moved));
+    // The pages may have moved to a host or path that the backup lacks, so the newer routes take part under other hosts.
+    let originals = BTreeMap::from_iter(newer.keys().filter_map(|key| Some((stand_in(key)?, key))));
+    let stand_ins = originals.iter().map(|(stand_in, key)| (stand_in, &newer[*key]));
+    let both = Vec::from_iter(restored.iter().chain(stand_ins));
 
     let mut aliases = Vec::new();
     for kind in [Restriction::PASSWORD, Restriction::ALLOW_LIST] {
@@ -175,7 +178,9 @@ fn returning_aliases<'a>(newer: &'a Routes, restored: &Routes) -> Vec<(RouteKey,
         let before = newer.iter().map(mark).collect();
         let after = both.iter().copied().map(mark).collect();
         for bypass in new_bypasses(&before, &after, |route| route.maintenance) {
-            let Some(guard) = in_newer(&bypass.guard) else { continue };
+            let guard = originals.get(&bypass.guard).copied().unwrap_or(&bypass.guard);
+            let is_real = !bypass.path.host.as_str().ends_with(STAND_IN_SUFFIX);
+            let Some(guard) = in_newer(guard).filter(|_| is_real) else { continue };
             let is_other = |route: &'a Route| route.namespace != guard.namespace && of_kind(route).is_none();
             if in_newer(&bypass.path).is_none_or(is_other) {
                 aliases.extend(of_kind(guard).map(|restriction| (bypass.path, restriction)));
@@ -183,6 +188,12 @@ fn returning_aliases<'a>(newer: &'a Routes, restored: &Routes) -> Vec<(RouteKey,
         }
     }
     aliases
+}
+
+fn stand_in(key: &RouteKey) -> Option<RouteKey> {
+    let mut stand_in = key.clone();
+    stand_in.host = format!("{}{STAND_IN_SUFFIX}", key.host.as_str()).parse().ok()?;
+    Some(stand_in)
 }
 
 /// Gives a path its own route, which forwards as the one that serves it now.
@@ -321,6 +332,11 @@ mod tests {
             ("old.test", "new.test,ann:1", "old.test,ann:1"),
             ("old.test", "new.test new.test/x,ann:1 old.test,redirect", "old.test old.test/x,ann:1"),
             ("a.test,www a.test/x,strip", "a.test,www x.test,ann:1", "a.test,www a.test/x,strip,ann:1"),
+            (
+                "a.test,www a.test/x,strip",
+                "a.test,www a.test/y,strip,ann:1",
+                "a.test,www a.test/x,strip,ann:1 a.test/y,www,ann:1",
+            ),
             ("old.test,ann:1", "new.test,bob:1", "old.test,bob:1"),
             ("old.test,10.0.0.0/8", "new.test,10.0.0.1", "old.test,10.0.0.1"),
             // It is as strict as one of the newer hosts.
