@@ -286,7 +286,7 @@ fn outcome(result: ClientWriteResult<TypeConfig>) -> Result<Committed, ProposeEr
 /// The permit of a write, and the turn of a reviewed one.
 type Permits = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
-/// A write that Raft has. It keeps its permits until Raft answers, even if the caller has given up. Otherwise a
+/// A write that Raft has. It keeps its permits until Raft responds, even if the caller has given up. Otherwise a
 /// leader without a quorum would collect writes without a bound.
 struct PendingWrite {
     answer: Option<oneshot::Receiver<ClientWriteResult<TypeConfig>>>,

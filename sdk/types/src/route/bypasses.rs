@@ -148,7 +148,7 @@ impl<'a> Ways<'a> {
         open.filter_map(move |(served, ways)| Some((pages.intersection(*served)?, ways.as_slice())))
     }
 
-    /// Returns whether some host serves the pages to everybody.
+    /// Returns whether some host serves the pages without a restriction.
     fn is_public(&self, service: &Service<'a>, pages: Pages<'a>) -> bool {
         self.entrances(service, pages)
             .any(|(served, ways)| served == pages && ways.iter().any(|way| self.serves_everybody(way, pages)))
