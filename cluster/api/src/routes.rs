@@ -21,7 +21,7 @@ use crate::error::HttpError;
 use crate::handlers::{backup, batch, ca, email, heartbeat, probe, sync, watch};
 use crate::operations::{
     self, Authorized, audit, certificate, cluster, config, containers, crash, gateway, heard, inventory,
-    invitation, namespace, node, resource, role, rollout, split, tls, token, webhook,
+    invitation, namespace, node, pause, resource, role, rollout, split, tls, token, webhook,
 };
 use crate::token::Role;
 
@@ -107,6 +107,7 @@ fn api_endpoints() -> Vec<Endpoint> {
         post(path::INVENTORY_DEPLOYMENT, Write, inventory::record_deployment, "Store a version's settings"),
         post(path::INVENTORY_CRASH, Write, crash::report, "Report the crash of a server or worker"),
         post(path::INVENTORY_CONTAINERS, Write, containers::report, "Report the problems of containers"),
+        post(path::INVENTORY_PAUSE, Write, pause::report, "Report a paused deployment"),
         post(path::INVENTORY_CLAIM, Write, inventory::claim, "Name the machine of the caller's token"),
         get(path::INVENTORY_CLAIMS, Read, inventory::claims, "List the machines of tokens"),
         get(path::WEBHOOK_STATUS, Read, webhook::status, "Get the webhook without its secrets"),

@@ -1,5 +1,5 @@
 //! What the cluster remembers for the loss of a machine: how its applications were deployed, and which tokens it has.
-//! Machines also report the crashes of their applications, and the problems of their containers.
+//! Machines also report the crashes and paused deployments of their applications, and the problems of their containers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,6 +20,8 @@ pub(crate) mod paths {
     pub const INVENTORY_CRASH: &str = "/api/inventory/crash";
     /// `POST` [`ContainerReport`](super::ContainerReport). Since release 0.7.
     pub const INVENTORY_CONTAINERS: &str = "/api/inventory/containers";
+    /// `POST` [`PauseReport`](super::PauseReport).
+    pub const INVENTORY_PAUSE: &str = "/api/inventory/pause";
     /// `POST` [`TokenClaim`](super::TokenClaim).
     pub const INVENTORY_CLAIM: &str = "/api/inventory/claim";
     /// `GET`: the [`TokenClaim`](super::TokenClaim) of each active token that has one, by the token's name.
@@ -178,6 +180,55 @@ impl ContainerReport {
     pub fn new(agent: ResourceName, problems: Vec<Problem>) -> Self {
         Self { agent, problems }
     }
+}
+
+/// Body of `inventory/pause`: replaces the previous report with the same token about this namespace.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct PauseReport {
+    /// The application's namespace.
+    pub ns: NamespaceName,
+    /// Absent if the pause has ended.
+    pub pause: Option<PausedDeployment>,
+}
+
+impl PauseReport {
+    /// Describes the state of a machine's deployment.
+    pub fn new(ns: NamespaceName, pause: Option<PausedDeployment>) -> Self {
+        Self { ns, pause }
+    }
+}
+
+/// A deployment that nothing undoes automatically.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct PausedDeployment {
+    /// The version that is deployed.
+    pub version: ServiceVersion,
+    /// Why it needs an operator.
+    pub cause: PauseCause,
+    /// The command that goes back, if there is an earlier version.
+    pub rollback_command: Option<String>,
+}
+
+impl PausedDeployment {
+    /// Describes a pause.
+    pub fn new(version: ServiceVersion, cause: PauseCause, rollback_command: Option<String>) -> Self {
+        Self { version, cause, rollback_command }
+    }
+}
+
+/// Why a deployment needs an operator.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum PauseCause {
+    /// The first line of the command's error.
+    Failure(String),
+    /// The old version is stopped. The command counts as cut off unless it reports again within this time.
+    UnfinishedAfterSeconds(u32),
 }
 
 /// Body of `inventory/claim`: names the machine that has the request's token.

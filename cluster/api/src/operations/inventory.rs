@@ -1,6 +1,7 @@
 //! Stores the commands and settings of applications for `kenger restore`, and the machines of tokens for `kenger retire`.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
 use kenger_cluster::state::{Command, Rejection, ResourceWrite, State, Typed};
 use kenger_cluster::{AppSettings, ProposeError, RecentCrashes};
@@ -9,7 +10,7 @@ use kenger_types::inventory::{
 };
 use kenger_types::resource::{Descriptor, Kind, Quota, Scope, Visibility};
 use kenger_types::text::shell_word;
-use kenger_types::{ErrorCode, Invalid, NamespaceName};
+use kenger_types::{ErrorCode, Host, Invalid, NamespaceName};
 use serde::{Deserialize, Serialize};
 
 use super::{Authorized, Result, current_state, propose, role};
@@ -110,7 +111,7 @@ fn commands_in_use(state: &State, ns: &NamespaceName) -> DeployCommands {
 }
 
 fn check_command(field: &'static str, line: &str) -> Result<()> {
-    if line.len() > COMMAND_MAX_BYTES || !is_deploy_command(line) {
+    if line.len() > COMMAND_MAX_BYTES || !is_command(line, "kenger deploy ") {
         let message =
             format!("each must be one `kenger deploy` command of at most {COMMAND_MAX_BYTES} bytes");
         return Err(HttpError::invalid(field, message));
@@ -119,7 +120,7 @@ fn check_command(field: &'static str, line: &str) -> Result<()> {
 }
 
 /// The admin of one namespace writes the line, and root pastes it into a shell. So it must consist of [`shell_word`]s.
-fn is_deploy_command(line: &str) -> bool {
+pub(super) fn is_command(line: &str, program: &str) -> bool {
     let mut is_quoted = false;
     let mut chars = line.chars();
     while let Some(char) = chars.next() {
@@ -130,7 +131,7 @@ fn is_deploy_command(line: &str) -> bool {
             _ => return false,
         }
     }
-    !is_quoted && line.starts_with("kenger deploy ")
+    !is_quoted && line.starts_with(program)
 }
 
 pub(crate) async fn claim(api: &Api, caller: &Authorized<role::Read>, claim: TokenClaim) -> Result<()> {
@@ -169,6 +170,12 @@ pub(crate) async fn claims(
     (): (),
 ) -> Result<BTreeMap<String, TokenClaim>> {
     Ok(active_claims(api, &*current_state(api, caller).await?))
+}
+
+/// Returns the machine of a token, unless that is the only one.
+pub(super) fn claimed_machine(state: &State, token: &str) -> Option<Host> {
+    let machine = state.resource::<StoredClaim>(token)?.value.claim.machine;
+    (machine.address() != Some(Ipv4Addr::LOCALHOST.into())).then_some(machine)
 }
 
 fn active_claims(api: &Api, state: &State) -> BTreeMap<String, TokenClaim> {
@@ -215,6 +222,7 @@ mod tests {
 
     #[test]
     fn a_line_may_have_any_argument_but_no_second_command() {
+        let is_deploy_command = |line: &str| is_command(line, "kenger deploy ");
         for word in ["app:app", "", "it's", "a && exec b \"$PORT\"", "two\nlines", "é", r"'\''", "\\"] {
             assert!(is_deploy_command(&format!("kenger deploy shop -- {}", shell_word(word))), "{word}");
         }

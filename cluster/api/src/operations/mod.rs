@@ -19,6 +19,7 @@ pub(crate) mod namespace;
 pub(crate) mod node;
 mod output;
 mod parameter;
+pub(crate) mod pause;
 pub(crate) mod resource;
 mod review;
 pub(crate) mod role;

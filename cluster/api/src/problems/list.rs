@@ -11,7 +11,7 @@ use kenger_types::reason::code;
 use tokio::time::timeout;
 
 use super::rules::{self, Gateways};
-use super::{containers, crashes, groups, heartbeats};
+use super::{containers, crashes, groups, heartbeats, pauses};
 use crate::access::Caller;
 use crate::access::issued::IssuedToken;
 
@@ -68,7 +68,12 @@ impl Sources {
             state.namespaces().filter_map(|namespace| heartbeats::problem(&state, namespace, ttl, now)),
         );
         rules::drop_planned_outages(&mut found, &state, gateways);
-        found.extend(crashes::problems(&state, now));
+        // A paused version keeps restarting, so its crashes are no further problem.
+        let paused = Vec::from_iter(pauses::problems(&state, now));
+        found.extend(
+            crashes::problems(&state, now).filter(|it| paused.iter().all(|pause| pause.name != it.name)),
+        );
+        found.extend(paused);
         found.extend(containers::problems(&state, now));
         found.extend(rules::of_hosts(&state, gateways, now));
 

@@ -4,7 +4,7 @@
 //! To add a problem, declare it and its remedy in `kenger_types::reason`. Then add a rule to `rules`, or, if only one
 //! member can see it, call [`Member::raise_problem`](kenger_cluster::Member::raise_problem).
 //!
-//! Modules import each other in one direction: `rules`, `containers`, `crashes`, `groups` and `heartbeats` (what is a problem) ← `list` ←
+//! Modules import each other in one direction: `rules`, `containers`, `crashes`, `groups`, `heartbeats` and `pauses` (what is a problem) ← `list` ←
 //! `tracker` (when one starts and ends) ← `watcher`.
 
 pub(crate) mod containers;
@@ -12,6 +12,7 @@ mod crashes;
 mod groups;
 mod heartbeats;
 mod list;
+pub(crate) mod pauses;
 mod rules;
 mod tracker;
 mod watcher;

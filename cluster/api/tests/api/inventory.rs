@@ -8,6 +8,7 @@ use crate::tokens::{assert_error, create, post, revoke};
 
 const CLAIM: &str = "/api/inventory/claim";
 const COMMAND: &str = "/api/inventory/command";
+const PAUSE: &str = "/api/inventory/pause";
 
 #[tokio::test]
 async fn failed_versions_do_not_displace_the_command_of_the_running_one() {
@@ -174,4 +175,54 @@ async fn concurrent_deployments_and_crashes_are_all_recorded() {
     assert_eq!(server.member.app_settings(&state, &"shop".parse().unwrap()).len(), 4);
     let crashes = json!(Vec::from_iter(state.resource_records("recent-crashes"))).to_string();
     assert_eq!(crashes.matches("worker").count(), 4, "{crashes}");
+}
+
+#[tokio::test]
+async fn a_pause_is_a_problem_until_its_machine_ends_it_or_is_retired() {
+    let server = one(Options::default()).await;
+    server.post("/api/upstream/namespace/add", json!({"name": "shop"})).await.data();
+    let problems = async || server.get("/api/cluster/problems").await.data()["problems"].clone();
+    let report = async |token: &str, cause| {
+        let pause =
+            json!({"version": "v2", "cause": cause, "rollback_command": "kenger deploy shop --rollback"});
+        post(&server, token, PAUSE, json!({"ns": "shop", "pause": pause})).await.data();
+    };
+    let first = create(&server, "web1", json!({"role": "admin"})).await;
+    let second = create(&server, "web2", json!({"role": "admin"})).await;
+    post(&server, &second, CLAIM, json!({"machine": "127.0.0.2"})).await.data();
+
+    report(&first, json!({"unfinished_after_seconds": 600})).await;
+    assert_eq!(problems().await, json!([]));
+
+    report(&first, json!({"failure": "it exited"})).await;
+    report(&second, json!({"unfinished_after_seconds": 0})).await;
+    let listed = problems().await;
+    assert_eq!(listed.as_array().unwrap().len(), 1, "{listed}");
+    for text in ["the deployment of shop v2 is paused: it exited", "`kenger deploy shop --rollback`"] {
+        assert!(listed.to_string().contains(text), "{listed}");
+    }
+
+    // The next attempt does not hide the problem, and the other machine's success does not end it.
+    report(&second, json!({"unfinished_after_seconds": 600})).await;
+    post(&server, &first, PAUSE, json!({"ns": "shop"})).await.data();
+    assert!(problems().await.to_string().contains("longer than expected (on 127.0.0.2)"));
+
+    revoke(&server, "web2").await.data();
+    assert_eq!(problems().await, json!([]));
+}
+
+#[tokio::test]
+async fn a_pause_has_one_line_and_one_command() {
+    let server = one(Options::default()).await;
+    server.post("/api/upstream/namespace/add", json!({"name": "shop"})).await.data();
+    let report = async |error: &str, command: &str| {
+        let pause = json!({"version": "v2", "cause": {"failure": error}, "rollback_command": command});
+        server.post(PAUSE, json!({"ns": "shop", "pause": pause})).await
+    };
+
+    report("it exited", "kenger-release web --rollback --file 'my shop.yml'").await.data();
+    assert_error(&report("it\nexited", "kenger-release web").await, 400, "one line");
+    for command in ["kenger-release web; true", "true"] {
+        assert_error(&report("it exited", command).await, 400, "one command");
+    }
 }

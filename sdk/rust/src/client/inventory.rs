@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use kenger_types::api::path;
 use kenger_types::inventory::{
-    CommandRecord, ContainerReport, CrashReport, DeploymentRecord, SettingsDifference, TokenClaim,
+    CommandRecord, ContainerReport, CrashReport, DeploymentRecord, PauseReport, SettingsDifference,
+    TokenClaim,
 };
 use kenger_types::token::TokenName;
 use serde::de::IgnoredAny;
@@ -47,6 +48,14 @@ impl Client {
     pub async fn report_containers(&self, body: &ContainerReport) -> Result<(), Error> {
         let call = Call::post(path::INVENTORY_CONTAINERS, body, Repeat::Idempotent)?;
         self.call::<IgnoredAny>(&call).await.map(drop)
+    }
+
+    /// Reports that a deployment has paused, or that its pause has ended. Idempotent.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn report_pause(&self, body: &PauseReport) -> Result<(), Error> {
+        self.call::<IgnoredAny>(&Call::post(path::INVENTORY_PAUSE, body, Repeat::Idempotent)?).await.map(drop)
     }
 
     /// Stores which machine has this client's token. Idempotent.

@@ -137,6 +137,20 @@ reasons! {
     read_application_log(ns: Text)
         "read its log with `kenger app logs {ns}`, then fix it or roll it back",
         "请用 `kenger app logs {ns}` 查看日志，然后修复或回滚";
+    deployment_paused(ns: Text, version: Text, cause: Reason)
+        "the deployment of {ns} {version} is paused: {cause}",
+        "{ns} {version} 的部署已暂停：{cause}";
+    deployment_failed(error: Text) "{error}", "{error}";
+    deployment_unfinished()
+        "the old version is stopped, and the command was cut off or takes longer than expected",
+        "旧版本已停止，而部署命令被中断或耗时超出预期";
+    on_machine(machine: Text, cause: Reason) "{cause} (on {machine})", "{cause}（位于 {machine}）";
+    continue_deployment()
+        "once its command has ended, run that again, or deploy a fixed version",
+        "请在部署命令结束后重新运行它，或部署修复后的版本";
+    continue_or_go_back(command: Text)
+        "once its command has ended, run that again, or deploy a fixed version. If the old version works with the data, go back: `{command}`",
+        "请在部署命令结束后重新运行它，或部署修复后的版本。如果旧版本能使用现有数据，可以回退：`{command}`";
     start_service(ns: Text)
         "start or repair the service, or delete its routes; see `kengerctl node list {ns}`",
         "请启动或修复该服务，或删除它的路由；见 `kengerctl node list {ns}`";
