@@ -62,7 +62,8 @@ pub(super) struct Invocation {
     /// Its settings may name further ones, which [`pin_links`](super::repair::pin_links) finds.
     #[serde(default)]
     pub(super) has_unknown_links: bool,
-    #[serde(default)]
+    /// Earlier releases have another format under the name `env_files`.
+    #[serde(default, rename = "variable_sources")]
     pub(super) env_files: EnvFiles,
     /// Grows with each version that a command starts. Of two versions of a worker, that with the higher rank runs.
     #[serde(default)]
@@ -228,7 +229,10 @@ impl Definition {
 
     pub(super) fn record(&self) -> DeploymentRecord {
         let Unit { namespace, version, .. } = self.unit.clone();
-        DeploymentRecord::new(namespace, version, self.deploy_command(), self.settings())
+        let mut record = DeploymentRecord::new(namespace, version, self.deploy_command(), self.settings());
+        // It belongs to the application, so it may change while the version stays.
+        record.overrides.extend(self.lifecycle.on_failure.map(|_| "--on-failure".to_owned()));
+        record
     }
 
     /// Returns the line that deploys this version on another machine. It takes the variables' values from the shell.

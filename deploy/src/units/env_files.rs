@@ -1,6 +1,7 @@
-//! Remembers what the `--env-file`s of a version had when they were read, so that the next version can apply what has changed.
+//! Remembers the `--env-file`s of the last deployment that named any, and which of their lines has supplied each variable.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
@@ -10,50 +11,50 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::environment::{self, Variable};
-use crate::{CommandError, Result};
+use crate::Result;
 
-/// A script may pass another temporary file each time. The oldest are forgotten.
-const FILES_MAX: usize = 32;
 /// These paths mean something else in each process.
 const DESCRIPTORS: [&str; 3] = ["/dev/stdin", "/dev/fd", "/proc"];
 
-/// Stored as JSON. A later file overrides an earlier one.
+/// Stored as JSON.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct EnvFiles(Vec<EnvFile>);
+#[serde(default)]
+pub(super) struct EnvFiles {
+    /// A later one overrides an earlier one.
+    sources: Vec<Source>,
+    origins: BTreeMap<String, Origin>,
+    /// The files of release 0.13 or earlier, which may include those of `app set`. The next deployment converts them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    earlier: Vec<EarlierFile>,
+}
 
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct EnvFile {
+#[derive(Clone, Serialize, Deserialize)]
+struct Source {
+    /// `None` for a pipe, which only a command that names it can read.
+    path: Option<PathBuf>,
+    is_expanded: bool,
+}
+
+/// The last line that had a variable's name.
+#[derive(Clone, Serialize, Deserialize)]
+struct Origin {
+    /// The SHA-256 of the value as it was written. An override or an expansion is thus no change.
+    digest: String,
+    /// An index of the sources, or `None` if the line's source is no longer among them.
+    source: Option<usize>,
+    /// A flag or `app set` has since set or removed the variable.
+    is_overridden: bool,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct EarlierFile {
     path: PathBuf,
     is_expanded: bool,
-    /// A pipe or a descriptor. Only a command that names it can read it.
     #[serde(default)]
     is_stream: bool,
-    /// The SHA-256 of each value as it was written. An override or an expansion is thus no change.
     digests: BTreeMap<String, String>,
     /// The variables that have their value from this file.
     supplied: BTreeSet<String>,
-}
-
-impl EnvFile {
-    fn can_be_read_again(&self) -> bool {
-        !self.is_stream && self.path.is_file()
-    }
-
-    fn is_same(&self, other: &Self) -> bool {
-        if self.is_stream || other.is_stream {
-            return self.is_stream == other.is_stream && self.path == other.path;
-        }
-        self.path.canonicalize().is_ok_and(|real| other.path.canonicalize().is_ok_and(|other| other == real))
-    }
-}
-
-/// Which files a command reads.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Scope {
-    /// The remembered and the named ones. A line that has not changed leaves an override alone.
-    All,
-    /// Only the named ones, all of whose lines apply.
-    Named,
 }
 
 /// The files as they are now.
@@ -61,12 +62,23 @@ pub(super) enum Scope {
 pub(super) struct Reading {
     /// In the order in which they override each other.
     pub(super) lines: Vec<Line>,
-    /// The variables that had their values from lines that were deleted. A value from elsewhere outlives the line.
+    /// The variables whose lines were deleted. A value from elsewhere outlives the line.
     pub(super) deleted: BTreeSet<String>,
-    /// The variables that had their values from these files.
+    /// The variables that had their values from these lines, or from deleted ones.
     pub(super) supplied: BTreeSet<String>,
-    /// Remembered files that another user may have put there, and that were not read.
-    pub(super) untrusted: Vec<PathBuf>,
+    /// The variables that would lose their values although no line was deleted.
+    pub(super) endangered: BTreeMap<String, Omission>,
+    /// The variables that keep their values from a file or pipe that is gone.
+    pub(super) orphans: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+#[derive(Clone, PartialEq)]
+pub(super) enum Omission {
+    /// The command does not name this remembered file.
+    File(PathBuf),
+    /// The program that writes this pipe may have failed.
+    EmptyPipe(PathBuf),
 }
 
 pub(super) struct Line {
@@ -74,154 +86,261 @@ pub(super) struct Line {
     pub(super) is_expanded: bool,
     /// The last line with this name is new, or has another value.
     pub(super) has_changed: bool,
+    /// An unchanged line applies unless it was overridden, because it may refer to one that has changed.
+    pub(super) applies: bool,
 }
 
-/// A file during a command.
-struct Source {
-    record: EnvFile,
-    /// `None` if it is not read.
-    lines: Option<Vec<Variable>>,
-    is_lasting: bool,
+/// A file or pipe during a command.
+struct Input {
+    /// Its index among the sources, or `None` if it is read only once.
+    source: Option<usize>,
+    lines: Vec<Variable>,
+    is_expanded: bool,
+}
+
+impl Source {
+    fn is_same_file(&self, other: &Path) -> bool {
+        let real = self.path.as_ref().and_then(|path| path.canonicalize().ok());
+        real.is_some() && real == other.canonicalize().ok()
+    }
+
+    fn existing_file(&self) -> Option<&Path> {
+        self.path.as_deref().filter(|path| path.is_file())
+    }
+}
+
+impl EarlierFile {
+    fn source(&self) -> Source {
+        Source { path: (!self.is_stream).then(|| self.path.clone()), is_expanded: self.is_expanded }
+    }
 }
 
 impl EnvFiles {
-    /// Reads the files for the version in `directory`, and remembers their lines. `expands` applies to the `named` ones.
-    pub(super) fn read(
+    /// Converts the record of release 0.13 or earlier. Which of several files count, only the next deployment can tell.
+    pub(super) fn of_earlier_release(earlier: Vec<EarlierFile>) -> Self {
+        let mut files = Self { earlier, ..Self::default() };
+        if files.earlier.len() == 1 {
+            files.adopt_earlier(|_| true);
+        }
+        files
+    }
+
+    /// The variables of the files that are not `kept` keep their values.
+    fn adopt_earlier(&mut self, is_kept: impl Fn(&Source) -> bool) {
+        let mut kept = mem::take(&mut self.earlier);
+        kept.retain(|file| is_kept(&file.source()));
+
+        for file in &kept {
+            let source = Some(self.sources.len());
+            self.sources.push(file.source());
+            for name in file.digests.keys().chain(&file.supplied) {
+                let digest = file.digests.get(name).cloned().unwrap_or_default();
+                let is_overridden = !kept.iter().any(|file| file.supplied.contains(name));
+                self.origins.insert(name.clone(), Origin { digest, source, is_overridden });
+            }
+        }
+    }
+
+    /// Returns the files that a deployment reads if it names none.
+    pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.sources.iter().filter_map(|source| source.path.as_deref())
+    }
+
+    /// Reads the `named` files for the version in `directory`, or else the remembered ones. `expands` applies to the former.
+    pub(super) fn read_for_deployment(
         &mut self,
         named: &[PathBuf],
         expands: bool,
         directory: &Path,
-        scope: Scope,
     ) -> Result<Reading> {
-        if scope == Scope::All {
-            self.forget_other_streams(named, directory);
+        let mut sources = Vec::new();
+        let mut inputs = Vec::new();
+        let mut empty_pipe = None;
+        for given in named {
+            let lines = environment::read(given)?;
+            let path = lasting_path(given, directory);
+            if path.is_none() && lines.is_empty() {
+                empty_pipe = Some(given.clone());
+            }
+
+            // The file that `kenger restore` has written is none of the application's.
+            let source = (!environment::is_installed(given)).then_some(sources.len());
+            sources.extend(source.map(|_| Source { path, is_expanded: expands }));
+            inputs.push(Input { source, lines, is_expanded: expands });
         }
-        let is_read = |file: &EnvFile| file.can_be_read_again() || named.contains(&file.path);
-        let known = self.0.iter().filter(|file| scope == Scope::All && is_read(file));
-        let earlier: BTreeMap<_, _> = known.flat_map(|file| file.digests.clone()).collect();
 
         let mut reading = Reading::default();
-        let mut sources = self.sources(named, expands, directory, scope)?;
-        for Source { record, lines, .. } in &mut sources {
-            if lines.is_none() && scope == Scope::All && record.can_be_read_again() {
-                match may_be_planted(&record.path) {
-                    true => reading.untrusted.push(record.path.clone()),
-                    false => *lines = Some(environment::read(&record.path)?),
-                }
-            }
-            let Some(lines) = lines else { continue };
-
-            reading.supplied.append(&mut record.supplied);
-            record.digests = lines.iter().map(|line| (line.name.clone(), digest(line))).collect();
+        reading.warnings.extend(self.narrow_earlier(&sources));
+        if sources.is_empty() {
+            inputs.splice(..0, self.read_remembered(&mut reading)?);
+        } else {
+            self.replace_sources(sources, &inputs, empty_pipe, &mut reading);
         }
-
-        let read = || sources.iter().filter_map(|source| Some((&source.record, source.lines.as_ref()?)));
-        let now: BTreeMap<_, _> = read().flat_map(|(record, _)| record.digests.clone()).collect();
-        reading.deleted = reading.supplied.iter().filter(|name| !now.contains_key(*name)).cloned().collect();
-        for (record, lines) in read() {
-            reading.lines.extend(lines.iter().map(|variable| Line {
-                variable: variable.clone(),
-                is_expanded: record.is_expanded,
-                has_changed: earlier.get(&variable.name) != now.get(&variable.name),
-            }));
-        }
-
-        self.remember(sources, &reading);
+        self.compare(inputs, &mut reading);
         Ok(reading)
     }
 
-    /// A shell numbers its pipes by position, so a path means the same one only among the same pipes.
-    fn forget_other_streams(&mut self, named: &[PathBuf], directory: &Path) {
-        let streams =
-            BTreeSet::from_iter(named.iter().filter(|path| lasting_path(path, directory).is_none()));
-        let known = BTreeSet::from_iter(self.0.iter().filter(|file| file.is_stream).map(|file| &file.path));
-        if !streams.is_empty() && streams != known {
-            self.0.retain(|file| !file.is_stream);
-        }
-    }
-
-    /// Returns the variables that have their values from files that are gone.
-    pub(super) fn orphans(&self) -> Vec<String> {
-        let gone = self.0.iter().filter(|file| !file.is_stream && !file.can_be_read_again());
-        gone.flat_map(|file| file.supplied.clone()).collect()
-    }
-
-    /// Reads the named files, and puts them among the remembered ones. For a new version, these keep their order if the flags allow it.
-    fn sources(
-        &self,
-        named: &[PathBuf],
-        expands: bool,
-        directory: &Path,
-        scope: Scope,
-    ) -> Result<Vec<Source>> {
-        let remembered =
-            self.0.iter().cloned().map(|record| Source { record, lines: None, is_lasting: true });
-        let mut sources = Vec::from_iter(remembered);
-
-        let mut last = 0;
+    /// Reads the `named` files, all of whose lines apply, and remembers no further one. A remembered one is then up to date.
+    pub(super) fn read_once(&mut self, named: &[PathBuf], expands: bool) -> Result<Reading> {
+        let mut inputs = Vec::new();
         for given in named {
-            let lines = environment::read(given)?;
-            let lasting = lasting_path(given, directory);
-            let is_stream = lasting.is_none();
-            let path = lasting.unwrap_or_else(|| given.clone());
-            // What is piped to `app set` is an addition, and no new edition of what the deployments get.
-            let is_lasting = !is_stream || (scope == Scope::All && path.to_str().is_some());
-
-            let mut record = EnvFile { path, is_expanded: expands, is_stream, ..EnvFile::default() };
-            let known = sources.iter().position(|other| is_lasting && other.record.is_same(&record));
-            if let Some(index) = known {
-                let EnvFile { digests, supplied, .. } = sources.remove(index).record;
-                if is_stream && lines.is_empty() && !supplied.is_empty() {
-                    return Err(CommandError::Usage(format!(
-                        "--env-file {} is empty, so the command that writes it may have failed; to remove its variables, replace the flag \
-                         by --unset",
-                        given.display()
-                    )));
-                }
-                record = EnvFile { digests, supplied, ..record };
+            let source = self.sources.iter().position(|source| source.is_same_file(given));
+            if let Some(index) = source {
+                self.sources[index].is_expanded = expands;
             }
-            last = known.filter(|index| scope == Scope::All && *index >= last).unwrap_or(sources.len());
-            sources.insert(last, Source { record, lines: Some(lines), is_lasting });
+            let lines = environment::read(given)?;
+            inputs.push(Input { source, lines, is_expanded: expands });
         }
-        Ok(sources)
+
+        for Input { lines, .. } in inputs.iter().filter(|input| input.source.is_some()) {
+            self.origins.retain(|name, _| lines.iter().all(|line| line.name != *name));
+        }
+        let mut reading = Reading::default();
+        self.compare(inputs, &mut reading);
+        reading.supplied.clear();
+        Ok(reading)
     }
 
-    fn remember(&mut self, mut sources: Vec<Source>, reading: &Reading) {
-        let applied = reading.lines.iter().filter(|line| reading.applies(line));
-        let applied = BTreeSet::from_iter(applied.map(|line| &line.variable.name));
+    /// Keeps those of an earlier release's files that are `named`. Returns a warning if that forgets one.
+    fn narrow_earlier(&mut self, named: &[Source]) -> Option<String> {
+        let is_named = |source: &Source| match &source.path {
+            Some(path) => named.iter().any(|named| named.is_same_file(path)),
+            None => named.iter().any(|named| named.path.is_none()),
+        };
+        let forgotten = self.earlier.iter().map(EarlierFile::source).filter(|source| !is_named(source));
+        let forgotten =
+            Vec::from_iter(forgotten.filter_map(|it| Some(it.existing_file()?.display().to_string())));
+        self.adopt_earlier(is_named);
 
-        let mut unowned = applied.clone();
-        for Source { record, lines, .. } in sources.iter_mut().rev() {
-            record.supplied.retain(|name| !applied.contains(name));
-            // If a file that was not read has such a line too, it is new the next time.
-            record.digests.retain(|name, _| !reading.deleted.contains(name));
-            let own = lines.iter().flatten().filter(|line| unowned.remove(&line.name));
-            record.supplied.extend(own.map(|line| line.name.clone()));
+        (!forgotten.is_empty()).then(|| {
+            format!(
+                "the application had several files of variables, and now reads only those that a deployment names with \
+                 --env-file. Variables keep their values, but later edits of {} have no effect",
+                forgotten.join(", ")
+            )
+        })
+    }
+
+    fn read_remembered(&self, reading: &mut Reading) -> Result<Vec<Input>> {
+        let mut inputs = Vec::new();
+        for (index, source) in self.sources.iter().enumerate() {
+            match source.existing_file() {
+                Some(path) if may_be_planted(path) => reading.warnings.push(format!(
+                    "any user could have created {}, so it is read only with --env-file",
+                    path.display()
+                )),
+                Some(path) => {
+                    let lines = environment::read(path)?;
+                    inputs.push(Input { source: Some(index), lines, is_expanded: source.is_expanded });
+                }
+                None => {}
+            }
+        }
+        Ok(inputs)
+    }
+
+    /// Remembers the named `sources` instead of the previous ones, and finds the variables that this leaves without a line.
+    fn replace_sources(
+        &mut self,
+        sources: Vec<Source>,
+        inputs: &[Input],
+        empty_pipe: Option<PathBuf>,
+        reading: &mut Reading,
+    ) {
+        let previous = mem::replace(&mut self.sources, sources);
+        let is_pipe = |source: &Source| source.path.is_none();
+        let count_pipes = |sources: &[Source]| sources.iter().filter(|source| is_pipe(source)).count();
+        // Pipes have no names, so they count as one source. With fewer of them, a line that is missing need not be deleted.
+        let pipes = self.sources.iter().rposition(is_pipe);
+        let pipes = pipes.filter(|_| count_pipes(&self.sources) >= count_pipes(&previous));
+
+        for (name, origin) in &mut self.origins {
+            let Some(source) = origin.source.and_then(|index| previous.get(index)) else { continue };
+            origin.source = match &source.path {
+                Some(path) => self.sources.iter().position(|named| named.is_same_file(path)),
+                None => pipes,
+            };
+            if origin.is_overridden {
+                continue;
+            }
+
+            let mut suppliers =
+                inputs.iter().filter(|input| input.lines.iter().any(|line| line.name == *name));
+            let has_line = suppliers.clone().next().is_some();
+            let is_piped =
+                suppliers.any(|input| input.source.is_some_and(|index| is_pipe(&self.sources[index])));
+            if let Some(pipe) = empty_pipe.clone().filter(|_| is_pipe(source) && !is_piped) {
+                reading.endangered.insert(name.clone(), Omission::EmptyPipe(pipe));
+            } else if origin.source.is_none() && !has_line {
+                match source.existing_file().filter(|path| !may_be_planted(path)) {
+                    Some(path) => drop(reading.endangered.insert(name.clone(), Omission::File(path.into()))),
+                    None => reading.orphans.push(name.clone()),
+                }
+            }
+        }
+    }
+
+    /// Finds the lines that have changed or were deleted, and remembers the present ones.
+    fn compare(&mut self, inputs: Vec<Input>, reading: &mut Reading) {
+        let is_read = |source: usize| inputs.iter().any(|input| input.source == Some(source));
+        let mut latest = BTreeMap::new();
+        for Input { source, lines, .. } in inputs.iter().filter(|input| input.source.is_some()) {
+            latest.extend(lines.iter().map(|line| (line.name.clone(), (*source, digest(line)))));
         }
 
-        self.0 = sources.into_iter().filter(|source| source.is_lasting).map(|source| source.record).collect();
-        self.0.drain(..self.0.len().saturating_sub(FILES_MAX));
+        let is_deleted = |name: &String, origin: &mut Origin| {
+            origin.source.is_some_and(is_read) && !latest.contains_key(name)
+        };
+        let deleted = self.origins.extract_if(.., is_deleted).filter(|(_, origin)| !origin.is_overridden);
+        reading.deleted = deleted.map(|(name, _)| name).collect();
+        reading.supplied = reading.deleted.clone();
+
+        let mut changed = BTreeSet::new();
+        for (name, (source, digest)) in latest {
+            let known = self.origins.get(&name);
+            // A later source has the last word, even if it cannot be read now.
+            if known.is_some_and(|known| known.source > source && !known.source.is_some_and(is_read)) {
+                continue;
+            }
+
+            let has_changed = known.is_none_or(|known| known.digest != digest);
+            let was_overridden = known.is_none_or(|known| known.is_overridden);
+            changed.extend(has_changed.then(|| name.clone()));
+            reading.supplied.extend((!was_overridden).then(|| name.clone()));
+            self.origins
+                .insert(name, Origin { digest, source, is_overridden: was_overridden && !has_changed });
+        }
+
+        for Input { source, lines, is_expanded } in inputs {
+            for variable in lines {
+                if source.is_none() {
+                    self.disown(&variable.name);
+                }
+                let has_changed = source.is_none() || changed.contains(&variable.name);
+                let applies = has_changed || reading.supplied.contains(&variable.name);
+                reading.lines.push(Line { variable, is_expanded, has_changed, applies });
+            }
+        }
     }
 
     /// Records that something else has set or removed a variable.
     pub(super) fn disown(&mut self, name: &str) {
-        for file in &mut self.0 {
+        if let Some(origin) = self.origins.get_mut(name) {
+            origin.is_overridden = true;
+        }
+        for file in &mut self.earlier {
             file.supplied.remove(name);
         }
     }
 
     /// Follows a file in the previous version's directory to its copy in the new one.
     pub(super) fn relocate(&mut self, moved: impl Fn(&Path) -> PathBuf) {
-        for file in self.0.iter_mut().filter(|file| moved(&file.path).is_file()) {
-            file.path = moved(&file.path);
+        let paths = self.sources.iter_mut().flat_map(|source| &mut source.path);
+        for path in paths.chain(self.earlier.iter_mut().map(|file| &mut file.path)) {
+            if moved(path).is_file() {
+                *path = moved(path);
+            }
         }
-    }
-}
-
-impl Reading {
-    /// An unchanged line applies unless it was overridden, because it may refer to one that has changed.
-    pub(super) fn applies(&self, line: &Line) -> bool {
-        line.has_changed || self.supplied.contains(&line.variable.name)
     }
 }
 

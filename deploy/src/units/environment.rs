@@ -59,12 +59,16 @@ impl Variable {
 
 /// Reads a `.env` file.
 pub(super) fn read(path: &Path) -> Result<Vec<Variable>, Invalid> {
-    // `kenger restore` names a file that `install` has written.
-    if path.to_string_lossy().starts_with(&*Layout::System.app_file(names::PREFIX).to_string_lossy()) {
+    if is_installed(path) {
         return read_installed(path);
     }
 
     variables(path, env_file::dotenv(&parse::read_text(path)?), true)
+}
+
+/// Recognizes the files of [`install`]. `kenger restore` names one in the command that it prints.
+pub(super) fn is_installed(path: &Path) -> bool {
+    path.to_string_lossy().starts_with(&*Layout::System.app_file(names::PREFIX).to_string_lossy())
 }
 
 /// Writes the file for `EnvironmentFile=`, which only root can read. Units and command lines are visible to all users.

@@ -7,6 +7,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use serde_json::{Map, Value, from_value, json};
 
 use super::definition::Invocation;
+use super::env_files::EnvFiles;
 use super::environment::{self, Variable};
 use super::release::Release;
 use super::template::ENV;
@@ -30,6 +31,11 @@ pub(super) fn migrate(
     let has_unknown_links = invocation.as_ref().is_none_or(|invocation| invocation["links"].is_null());
     if let Some(invocation) = invocation.as_mut().filter(|_| has_unknown_links) {
         invocation["links"] = json!([]);
+    }
+    // Releases before 0.14 have kept the digests of each file that any command had named.
+    if let Some(invocation) = invocation.as_mut().filter(|invocation| invocation["env_files"].is_array()) {
+        let earlier = from_value(invocation["env_files"].take())?;
+        invocation["variable_sources"] = json!(EnvFiles::of_earlier_release(earlier));
     }
     let is_in_unit = invocation.is_none();
     record.insert("invocation".to_owned(), invocation.unwrap_or_else(|| json!(Invocation::default())));

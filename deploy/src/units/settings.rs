@@ -11,7 +11,6 @@ use kenger_types::HealthPath;
 
 use super::cleanup::RELEASES_KEPT;
 use super::definition::{Definition, Invocation, PORT_FLAGS};
-use super::env_files::Scope;
 use super::interpreters::{self, Findings};
 use super::lifecycle::{CommandFlags, Lifecycle, LifecycleFlags};
 use super::links::{self, Link};
@@ -21,7 +20,7 @@ use super::release::Release;
 use super::repair::warn_of_links_to_siblings;
 use super::resolve::Location;
 use super::unit::{Unit, UnitState};
-use super::variables::{self, VariableFlags};
+use super::variables::{self, Scope, VariableFlags};
 use super::{installed, link_warnings, names, resolve};
 use crate::driver::registry::Registry;
 use crate::machine::layout::Layout;
@@ -277,7 +276,7 @@ impl Settings {
 
     pub(super) fn apply(&self, definition: &mut Definition) -> Result<()> {
         let link = self.location.get().map(|location| location.link.as_slice());
-        let scope = if self.keeps_code { Scope::Named } else { Scope::All };
+        let scope = if self.keeps_code { Scope::Set } else { Scope::Deployment };
         self.variables.apply(&self.env, link.unwrap_or_default(), scope, definition)?;
         if self.keeps_code {
             variables::unapplied_edits(definition).inspect(|warning| warn(warning));

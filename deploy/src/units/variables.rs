@@ -1,12 +1,14 @@
 //! Combines the variables of the previous version, the `--env-file`s and the flags into those of a new version.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
 use kenger_types::inventory::{SettingsDifference, VersionSettings};
+use kenger_types::text::shell_word;
 
 use super::definition::Definition;
-use super::env_files::{Reading, Scope};
+use super::env_files::{Omission, Reading};
 use super::environment::{self, Variable};
 use super::links::{self, Link};
 use super::{expansion, names};
@@ -14,10 +16,19 @@ use crate::machine::inventory;
 use crate::process::terminal::{say, warn};
 use crate::{CommandError, Result};
 
+/// What is to get the variables.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Scope {
+    /// A version with new code. A line that has not changed leaves an override alone.
+    Deployment,
+    /// `app set`. All lines of the named files apply, and no others.
+    Set,
+}
+
 #[derive(Args, Default)]
 pub(super) struct VariableFlags {
-    /// Set the variables in a file of NAME=VALUE lines. Each later deployment applies the lines that have changed. The flag can be
-    /// repeated
+    /// Set the variables in a file of NAME=VALUE lines. Later deployments that name no file read those of this deployment again.
+    /// `app set` reads a file only once. The flag can be repeated
     #[arg(long, value_name = "FILE")]
     env_file: Vec<PathBuf>,
     /// Replace `$NAME` and `${NAME}` in the given values by earlier variables, or by the state and cache directories
@@ -47,8 +58,13 @@ impl VariableFlags {
 
         let inherited = definition.variables.clone();
         let named = Vec::from_iter(self.env_file.iter().map(|file| links::pin_path(links, file)));
-        let warnings = read_files(definition, &named, self.expand_env, scope)?;
-        warnings.iter().for_each(|warning| warn(warning));
+        let files = &mut definition.invocation.env_files;
+        let reading = match scope {
+            Scope::Deployment => files.read_for_deployment(&named, self.expand_env, &definition.directory)?,
+            Scope::Set => files.read_once(&named, self.expand_env)?,
+        };
+        self.check_omissions(&reading, assignments)?;
+        reading.warnings.iter().chain(&apply_lines(&reading, definition)?).for_each(|warning| warn(warning));
         if let Some(change) =
             describe_change(&inherited, &definition.variables).filter(|_| !inherited.is_empty())
         {
@@ -73,8 +89,9 @@ impl VariableFlags {
         definition.variables = environment::merge(std::mem::take(&mut definition.variables));
 
         // A script that writes a temporary file each time may expect a missing line to remove its variable.
-        let orphans = definition.invocation.env_files.orphans();
-        if scope == Scope::All && !named.is_empty() && !orphans.is_empty() {
+        let mut orphans = reading.orphans;
+        orphans.retain(|name| !self.unset.contains(name));
+        if !orphans.is_empty() {
             say(&format!(
                 "keeping {} of an --env-file that is gone; to remove one, use --unset",
                 orphans.join(", ")
@@ -82,12 +99,37 @@ impl VariableFlags {
         }
         Ok(())
     }
+
+    /// Rejects a command that would lose variables by mistake, unless it sets or removes each of them.
+    fn check_omissions(&self, reading: &Reading, assignments: &[String]) -> Result<()> {
+        let assigned = assignments.iter().map(|flag| flag.split('=').next().unwrap_or_default());
+        let decided = BTreeSet::from_iter(assigned.chain(self.unset.iter().map(String::as_str)));
+        let lost = || reading.endangered.iter().filter(|(name, _)| !decided.contains(name.as_str()));
+        let Some((_, omission)) = lost().next() else { return Ok(()) };
+
+        let names =
+            Vec::from_iter(lost().filter(|(_, other)| *other == omission).map(|(name, _)| name.as_str()));
+        let unset = format!("--unset {}", names.join(" --unset "));
+        Err(CommandError::Usage(match omission {
+            Omission::File(path) => format!(
+                "{} would be dropped, because this command omits {path}, and only the named files are read. To keep them, \
+                 add --env-file {path}; to remove them, add {unset}",
+                names.join(", "),
+                path = shell_word(&path.to_string_lossy())
+            ),
+            Omission::EmptyPipe(path) => format!(
+                "--env-file {} is empty, so the command that writes it may have failed; to remove its variables, add {unset}",
+                path.display()
+            ),
+        }))
+    }
 }
 
 /// For the commands that do not apply an edited file. Names no value.
 pub(super) fn unapplied_edits(definition: &Definition) -> Option<String> {
     let mut next = definition.clone();
-    let effect = match read_files(&mut next, &[], false, Scope::All) {
+    let reading = next.invocation.env_files.read_for_deployment(&[], false, &next.directory);
+    let effect = match reading.and_then(|reading| apply_lines(&reading, &mut next)) {
         Ok(_) => describe_change(&definition.variables, &next.variables)?,
         Err(error) => format!("fails: {}", error.describe().0),
     };
@@ -99,27 +141,18 @@ pub(super) fn unapplied_edits(definition: &Definition) -> Option<String> {
 }
 
 /// Applies the files to the definition's variables, and returns warnings.
-fn read_files(
-    definition: &mut Definition,
-    named: &[PathBuf],
-    expands: bool,
-    scope: Scope,
-) -> Result<Vec<String>> {
-    let reading = definition.invocation.env_files.read(named, expands, &definition.directory, scope)?;
-    let Reading { lines, deleted, supplied, untrusted } = &reading;
-    let mut warnings = Vec::from_iter(untrusted.iter().map(|path| {
-        format!("any user could have created {}, so it is read only with --env-file", path.display())
-    }));
+fn apply_lines(reading: &Reading, definition: &mut Definition) -> Result<Vec<String>> {
+    let Reading { lines, deleted, supplied, .. } = reading;
     definition.variables.retain(|variable| !deleted.contains(&variable.name));
 
     // Otherwise `PATH=$PATH:bin` would grow with each version.
-    let is_known = |variable: &&Variable| scope == Scope::Named || !supplied.contains(&variable.name);
     let mut known = provided(definition)?;
-    known.extend(definition.variables.iter().filter(is_known).cloned());
+    known.extend(definition.variables.iter().filter(|variable| !supplied.contains(&variable.name)).cloned());
 
+    let mut warnings = Vec::new();
     for line in lines {
         let variable = match evaluate(&line.variable, line.is_expanded, &known) {
-            Ok(variable) if reading.applies(line) => variable,
+            Ok(variable) if line.applies => variable,
             Err(error) if line.has_changed => return Err(error),
             _ => {
                 let kept = definition.variables.iter().rfind(|kept| kept.name == line.variable.name);

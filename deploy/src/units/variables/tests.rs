@@ -6,6 +6,7 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use clap::Parser;
 
 use super::*;
+use crate::units::env_files::EnvFiles;
 use crate::units::test_tree::TestTree;
 
 #[derive(Parser)]
@@ -21,8 +22,8 @@ fn run(tree: &TestTree, definition: &mut Definition, steps: &str) -> Result<Stri
     for step in steps.split("; ") {
         let words = Vec::from_iter(step.split(' ').map(|word| tree.expand(word)));
         let scope = match words[0].as_str() {
-            "deploy" => Scope::All,
-            "set" => Scope::Named,
+            "deploy" => Scope::Deployment,
+            "set" => Scope::Set,
             "rm" => {
                 fs::remove_file(tree.path(&words[1])).unwrap();
                 continue;
@@ -103,7 +104,9 @@ fn a_deleted_line_leaves_the_value_of_a_source_that_is_not_read() {
         ("deploy --env-file @/a --env-file FD/b; a: MODE=1; deploy", "KEY=b MODE=1"),
         ("deploy --env-file @/a --env-file @/b; a: MODE=1; rm b; deploy", "KEY=b MODE=1"),
         ("deploy --env-file FD/b --env-file @/a; a: MODE=1; deploy", "MODE=1"),
-        ("deploy --env-file FD/b --env-file @/a; a: MODE=1; deploy; deploy --env-file FD/b", "KEY=b MODE=1"),
+        ("deploy --env-file FD/b --env-file @/a; a: #none; deploy; deploy --env-file FD/b", "KEY=b"),
+        ("deploy --env-file @/a --env-file FD/b; deploy", "KEY=b"),
+        ("deploy --env-file @/a --env-file FD/b; a: KEY=2; deploy", "KEY=b"),
     ] {
         let steps = format!("a: KEY=a; b: KEY=b; {steps}");
         assert_eq!(after(&steps.replace("FD", "/proc/self/root@")), expected, "{steps}");
@@ -146,6 +149,101 @@ fn app_set_reads_only_the_file_that_it_names() {
 }
 
 #[test]
+fn app_set_reads_a_file_once() {
+    let steps = "scratch: KEY=shop; set --env-file @/scratch; scratch: PASSWORD=blog; deploy";
+    assert_eq!(after(steps), "KEY=shop");
+    assert_eq!(after(&format!("a: KEY=1 MODE=1; deploy --env-file @/a; {steps}")), "KEY=shop MODE=1");
+}
+
+#[test]
+fn app_set_brings_a_remembered_file_up_to_date() {
+    let edited = "a: KEY=1 MODE=1; deploy --env-file @/a; a: KEY=2 MODE=1; set --env-file @/a";
+    assert_eq!(after(&format!("{edited}; a: KEY=1; deploy")), "KEY=1");
+}
+
+#[test]
+fn only_the_files_of_the_last_deployment_are_remembered() {
+    for (steps, expected) in [
+        ("staging: KEY=2 NEW=1; deploy", "KEY=prod MODE=1"),
+        ("prod: MODE=1; deploy", "MODE=1"),
+        ("rm prod; deploy", "KEY=prod MODE=1"),
+    ] {
+        let steps = format!(
+            "staging: KEY=staging MODE=1; prod: KEY=prod MODE=1; deploy --env-file @/staging; deploy --env-file @/prod; {steps}"
+        );
+        assert_eq!(after(&steps), expected, "{steps}");
+    }
+}
+
+#[test]
+fn a_line_that_moves_to_another_source_has_not_changed() {
+    for source in ["@/b", "/proc/self/root@/b"] {
+        let moved =
+            format!("a: KEY=1; b: KEY=1; deploy --env-file @/a; set -e KEY=own; deploy --env-file {source}");
+        assert_eq!(after(&moved), "KEY=own");
+        assert_eq!(after(&format!("{moved}; b: KEY=2; deploy --env-file {source}")), "KEY=2");
+    }
+}
+
+#[test]
+fn omitting_a_file_never_drops_its_variables_unasked() {
+    let outcome = |steps: &str| {
+        let tree = TestTree::new(&[]);
+        let steps = format!("a: KEY=1 MODE=1; b: KEY=2; deploy --env-file @/a; {steps}");
+        let result = run(&tree, &mut Definition::example("/srv".as_ref()), &steps);
+        result.unwrap_or_else(|error| error.describe().0.replace(&tree.expand("@"), "@"))
+    };
+
+    assert!(
+        outcome("deploy --env-file @/b").ends_with("add --env-file @/a; to remove them, add --unset MODE")
+    );
+    for (steps, expected) in [
+        ("deploy --env-file @/a --env-file @/b", "KEY=2 MODE=1"),
+        ("deploy --env-file @/b --unset MODE; deploy", "KEY=2"),
+        ("deploy --env-file @/b -e MODE=own; deploy", "KEY=2 MODE=own"),
+        ("set -e MODE=own; deploy --env-file @/b", "KEY=2 MODE=own"),
+        ("rm a; deploy --env-file @/b; a: MODE=other; deploy", "KEY=2 MODE=1"),
+    ] {
+        assert_eq!(outcome(steps), expected, "{steps}");
+    }
+}
+
+#[test]
+fn an_empty_pipe_does_not_uncover_the_value_of_a_file() {
+    let deploy = "deploy --env-file @/a --env-file /proc/self/root@/b";
+    let steps = format!("a: KEY=example; b: KEY=secret; {deploy}; b: #none; {deploy}");
+    let result = run(&TestTree::new(&[]), &mut Definition::example("/srv".as_ref()), &steps);
+    assert!(result.unwrap_err().describe().0.contains("is empty"));
+}
+
+#[test]
+fn of_several_files_of_release_0_13_only_the_named_ones_are_read() {
+    // The SHA-256 of `1`.
+    let digest = "6b86b273ff34fce19d6b804eff5a3f5747ada4eaa22f1d49c01e52ddb7875b4b";
+    let stored = serde_json::json!([
+        {"path": "@/a", "is_expanded": false, "digests": {"KEY": digest, "MODE": digest}, "supplied": ["MODE"]},
+        {"path": "@/scratch", "is_expanded": false, "digests": {"KEY": "other"}, "supplied": ["KEY"]},
+    ]);
+    for (steps, expected) in [
+        ("a: KEY=2; deploy; deploy", "KEY=shop MODE=1"),
+        ("deploy --env-file @/a; deploy", "KEY=shop MODE=1"),
+        ("a: KEY=2; deploy --env-file @/a", "KEY=2"),
+        ("set -e MODE=own; a: KEY=1; deploy --env-file @/a", "KEY=shop MODE=own"),
+    ] {
+        let tree = TestTree::new(&["a: KEY=1\nMODE=1", "scratch: PASSWORD=blog"]);
+        let mut definition = Definition::example("/srv".as_ref());
+        definition.variables = ["KEY=shop", "MODE=1"].map(|flag| Variable::from_flag(flag).unwrap()).into();
+        let mut files =
+            EnvFiles::of_earlier_release(serde_json::from_str(&tree.expand(&stored.to_string())).unwrap());
+        definition.invocation.env_files = files.clone();
+
+        assert_eq!(run(&tree, &mut definition, steps).unwrap(), expected, "{steps}");
+        let reading = files.read_for_deployment(&[], false, &definition.directory).unwrap();
+        assert!(reading.warnings[0].contains("reads only those that a deployment names"));
+    }
+}
+
+#[test]
 fn an_invalid_file_stops_only_a_deployment() {
     let tree = TestTree::new(&[]);
     let mut definition = Definition::example("/srv".as_ref());
@@ -171,7 +269,8 @@ fn a_line_that_release_0_12_has_left_in_effect_is_deleted() {
     let mut definition = Definition::example("/srv".as_ref());
     definition.variables = vec![Variable::from_flag("DEBUG=1").unwrap()];
     let stored = r#"[{"path": "@/a", "is_expanded": false, "digests": {}, "supplied": ["DEBUG"]}]"#;
-    definition.invocation.env_files = serde_json::from_str(&tree.expand(stored)).unwrap();
+    definition.invocation.env_files =
+        EnvFiles::of_earlier_release(serde_json::from_str(&tree.expand(stored)).unwrap());
     assert_eq!(run(&tree, &mut definition, "deploy").unwrap(), "");
 }
 
