@@ -1,6 +1,7 @@
 """Once a job or the new version has run, `kenger-release` starts no old version, and kills no new one."""
 
 import os
+import re
 import signal
 
 import pytest
@@ -19,16 +20,24 @@ def running(notes):
     return set(notes.compose("ps", "--services", "--status=running").split())
 
 
+def problem_of(notes):
+    """Returns the cluster's problem of a paused release, with its remedy."""
+    status = notes.kenger.ctl("cluster", "status")
+    return "".join(re.findall(rf"the deployment of {notes.namespace} .*\n.*", status))
+
+
 def test_the_old_version_does_not_erase_what_the_new_one_has_renamed(start):
     notes = start(alone(command=["sh", "-ec", RENAMING], restart="always"))
     notes.edit("v2")
     output = notes.release(code=75)
     assert ("The site is down" in output, "go back: kenger-release web --rollback" in output) == (True, True)
     assert name_of(notes, "web") == "v2"
+    assert "`kenger-release web --rollback`" in problem_of(notes)
 
     notes.edit("v2", FIXED="yes")
     notes.release()
     assert (notes.kenger.request(notes.namespace), notes.lost()) == ((200, "v2"), set())
+    assert not problem_of(notes)
 
 
 def test_after_a_failed_job_only_a_rollback_starts_the_old_version(start):
@@ -47,8 +56,9 @@ def test_after_a_failed_job_only_a_rollback_starts_the_old_version(start):
     assert "stays stopped" in notes.release(code=75)
     assert "v1" not in [name_of(notes, service) for service in ["web", "worker", "init"]]
 
+    assert "is paused" in problem_of(notes)
     notes.release("--rollback")
-    assert notes.kenger.request(notes.namespace) == (200, "v1")
+    assert (notes.kenger.request(notes.namespace), problem_of(notes)) == ((200, "v1"), "")
     assert (name_of(notes, "worker"), running(notes), notes.ids("init")) == ("v1", {"db", "web", "worker"}, set())
     assert (name_of(notes, "migrate"), notes.inspect(".State.Status", "migrate")) == ("v1", "created")
     assert notes.inspect(".HostConfig.RestartPolicy.Name") == "always"

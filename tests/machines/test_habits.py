@@ -213,3 +213,19 @@ def test_each_failure_gets_only_its_own_remedy(machine):
     command = "umask 027; kenger deploy shop --version v3 --dir /srv/other/v3 --now"
     machine.sh(re.search("or run: (.*)", machine.sh(command, code=76))[1])
     assert warnings(machine.sh(command)) == []
+
+
+def test_variables_come_from_what_the_command_names(machine):
+    machine.write("/srv/staging.env", "DB=staging\nDEBUG=1\n")
+    machine.write("/srv/prod.env", "DB=prod\n")
+    machine.write("/root/scratch.env", "KEY=shop\n")
+    deploy(machine, "v1", f"--env-file /srv/staging.env {COMMAND}")
+    machine.sh("kenger app set shop --env-file /root/scratch.env --now; echo PASSWORD=blog > /root/scratch.env")
+
+    rejection = deploy(machine, "v2", "--now --env-file /srv/prod.env", code=64)
+    assert "add --env-file /srv/staging.env; to remove them, add --unset DEBUG" in rejection
+    deploy(machine, "v2", "--now --env-file /srv/prod.env --unset DEBUG")
+    machine.sh("echo DB=other > /srv/staging.env")
+    deploy(machine, "v3", "--now")
+    assert values(machine, "DB KEY DEBUG PASSWORD") == ["prod", "shop"]
+    assert status(machine, "env-file") == "/srv/prod.env"

@@ -1,7 +1,9 @@
 """No old version starts on data that a job or a newer version may have changed, and no migration is killed."""
 
+import re
+
 import pytest
-from lab import Machine, eventually
+from lab import HOST, Machine, eventually
 from test_app import COMMAND, STATE, deploy, runs, serves, status, upload
 from test_getting_started import QUICK_ROLLOUTS
 from test_habits import ROLLBACK
@@ -19,10 +21,18 @@ def starts_of(machine: Machine, version: str) -> int:
     return machine.sh(f"kenger app logs shop --version {version} --since 1h").count(f"serving {version}")
 
 
-def is_down(machine: Machine, output: str) -> None:
+def is_down(machine: Machine, output: str, restarting: str | None = None) -> None:
     assert "The site is down" in output
     assert f"go back: {ROLLBACK}" in output
-    assert machine.versions() == (set(), set())
+    assert ("keeps restarting" in output, "kenger app stop shop" in output) == (bool(restarting),) * 2
+    assert machine.runs_only(restarting) if restarting else machine.versions() == (set(), set())
+    assert f"`{ROLLBACK}`" in pauses(machine)
+
+
+def pauses(machine: Machine) -> str:
+    """Returns the cluster's problem of a paused deployment, with its remedy."""
+    status = machine.sh("kengerctl cluster status", code=None)
+    return "".join(re.findall(r"the deployment of .*\n.*", status))
 
 
 @pytest.fixture
@@ -34,16 +44,21 @@ def shop(machine: Machine) -> Machine:
 
 def test_the_old_version_stays_stopped_until_a_rollback(shop: Machine) -> None:
     deploy(shop, "v2")
-    is_down(shop, deploy(shop, "v3", NEEDS_KEY, code=75))
-    shop.reboot()
+    is_down(shop, deploy(shop, "v3", NEEDS_KEY, code=75), "v3")
+    assert "shop v3 is paused: it exited before it passed its health check" in pauses(shop)
+    shop.power_off()
+    shop.boot(waits_for_units=False)
+    eventually("the problem is still listed", lambda: pauses(shop))
+    eventually("v3 restarts", lambda: shop.runs_only("v3"))
     for command in ("start", "restart"):
         assert ROLLBACK in shop.sh(f"kenger app {command} shop", code=73)
     assert "until a deployment or a rollback" in shop.sh("kenger app stop shop")
+    assert shop.versions() == (set(), set())
     assert (status(shop, "version"), status(shop, "rollback to")) == ("v3", "v2")
 
     # Neither a repetition nor a later declaration covers the data of v3.
-    is_down(shop, deploy(shop, "v3", code=75))
-    is_down(shop, deploy(shop, "v4", "--wait --on-failure rollback", code=75))
+    is_down(shop, deploy(shop, "v3", code=75), "v3")
+    is_down(shop, deploy(shop, "v4", "--wait --on-failure rollback", code=75), "v4")
     assert starts_of(shop, "v2") == 1
 
     upload(shop, "v2", "crashes")
@@ -52,6 +67,7 @@ def test_the_old_version_stays_stopped_until_a_rollback(shop: Machine) -> None:
     upload(shop, "v2")
 
     shop.sh(ROLLBACK)
+    assert not pauses(shop)
     assert "v2 stays" in shop.sh(ROLLBACK)
     assert shop.runs_only("v2")
     assert shop.lab.get(shop) == "v2"
@@ -59,6 +75,78 @@ def test_the_old_version_stays_stopped_until_a_rollback(shop: Machine) -> None:
         status(shop, "last rollout"), ""
     )
     shop.sh("kenger app restart shop")
+
+
+def test_a_version_that_exits_is_restarted(shop: Machine) -> None:
+    exits_once = f"-- sh -c 'mkdir {STATE}/started && exit 1; exec python3 app.py'"
+    with shop.lab.load(shop):
+        assert "shop v2 serves" in deploy(shop, "v2", exits_once)
+
+    needs_database = f"-- sh -c 'test -e {STATE}/database && exec python3 app.py'"
+    is_down(shop, deploy(shop, "v3", needs_database, code=75), "v3")
+    shop.sh(f"touch {STATE}/database")
+    serves(shop, "v3")
+    eventually("the problem has ended", lambda: not pauses(shop))
+    assert (status(shop, "rollback to"), starts_of(shop, "v2")) == ("v2", 1)
+
+    # The same version can be corrected in place.
+    deploy(shop, "v4", mode="crashes", code=75)
+    assert "to deploy it anew" in deploy(shop, "v4")
+    assert (shop.lab.get(shop), pauses(shop)) == ("v4", "")
+
+
+def test_a_failed_change_of_a_variable_goes_back(shop: Machine) -> None:
+    deploy(shop, "v2", f"-e KEY=1 {NEEDS_KEY}")
+    with shop.lab.load(shop):
+        assert "starting v2 again" in shop.sh("kenger app set shop KEY=", code=76)
+    assert shop.runs_only("v2")
+    assert not pauses(shop)
+
+
+def test_an_application_without_a_port_stops_first(machine: Machine) -> None:
+    def bot(version: str, script: str, code: int = 0) -> str:
+        machine.write(f"{upload(machine, version)}/bot.sh", f"set -e; cd {STATE}; {script}")
+        return deploy(machine, version, "--worker 'bot=sh bot.sh'", code=code)
+
+    machine.sh(f"kengerctl route delete {HOST}")
+    # It erases what its model lacks, and its job outlasts the drain of --stop-first.
+    finishes = "trap 'sleep ${JOB:-0}; touch finished; exit' TERM; while :; do sleep 1 & wait; done"
+    bot("v1", f'test -z "$BAD"; rm -f renamed; touch notes; {finishes}')
+    assert "starting v1 again" in machine.sh("kenger app set shop BAD=1", code=76)
+    machine.sh(f"kenger app set shop JOB=40; rm {STATE}/finished")
+
+    output = bot("v2", "test -e finished; [ -e renamed ] || mv notes renamed; exit 1", code=75)
+    assert ("v1-env1 stays stopped" in output, "site" in output) == (True, False)
+    assert "shop v2 is paused: it failed, because its worker bot crashed" in pauses(machine)
+    machine.reboot()
+    runs(machine, "v2", "v2:worker-bot")
+    assert machine.sh(f"ls {STATE}").split() == ["finished", "renamed"]
+
+    bot("v3", "mv renamed notes; exec sleep infinity")
+    runs(machine, "v3", "v3:worker-bot")
+    assert not pauses(machine)
+
+
+def test_a_command_that_is_killed_during_the_start_becomes_a_problem(shop: Machine) -> None:
+    directory = upload(shop, "v2")
+    slow = f"-- sh -c 'touch {STATE}/started; exec sleep infinity'"
+    shop.start(f"kenger deploy shop --version v2 --dir {directory} --drain-timeout 1s --start-timeout 9s {slow}")
+    eventually("v2 migrates", lambda: "started" in shop.sh(f"ls {STATE}"))
+    shop.sh("kill -KILL $(pgrep -f '^kenger deploy')")
+    assert not pauses(shop)
+
+    eventually("the cluster names the pause", lambda: "the command was cut off" in pauses(shop))
+    shop.sh("kenger app remove shop --yes")
+    assert not pauses(shop)
+
+
+def test_a_declaration_outlasts_its_own_deployment_and_a_rollback(shop: Machine) -> None:
+    deploy(shop, "v2")
+    deploy(shop, "v3", "--on-failure rollback", "crashes", code=76)
+    assert "starting v2 again" in deploy(shop, "v4", mode="crashes", code=76)
+    assert "warning" not in shop.sh(ROLLBACK)
+    assert (status(shop, "version"), status(shop, "on-failure")) == ("v1", "rollback")
+    assert "--on-failure=rollback" in shop.sh("kengerctl backup saved; kenger restore saved --dry-run --drop-tokens")
 
 
 def test_a_variable_fixes_the_new_version_after_its_job_has_failed(shop: Machine) -> None:
@@ -88,6 +176,7 @@ def test_a_slow_version_keeps_running_and_then_serves(shop: Machine, reboots: bo
     serves(shop, "v2")
     eventually("the deployment is complete", lambda: status(shop, "last rollout") == "v1 to v2, done")
     eventually("the pause has ended", lambda: "stays stopped" not in status(shop, "v2"))
+    eventually("the problem has ended", lambda: not pauses(shop))
     assert shop.runs_only("v2")
     assert (len(shop.sh(f"cat {STATE}/starts").split()), starts_of(shop, "v1")) == (1 + reboots, 1)
     assert shop.sh("systemctl show --value -p TimeoutStartUSec kenger-app-shop@v2") == "5min\n"
@@ -169,7 +258,7 @@ def test_a_declaration_lets_every_failure_go_back(shop: Machine) -> None:
             assert "starting v2 again" in deploy(shop, "v3", flags, code=76)
             assert shop.runs_only("v2")
     assert status(shop, "on-failure") == "rollback"
-    is_down(shop, deploy(shop, "v3", f"--on-failure pause {NEEDS_KEY}", code=75))
+    is_down(shop, deploy(shop, "v3", f"--on-failure pause {NEEDS_KEY}", code=75), "v3")
 
 
 def test_a_failure_before_anything_new_has_run_goes_back(shop: Machine) -> None:

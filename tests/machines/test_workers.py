@@ -195,8 +195,9 @@ def test_an_application_of_workers(machine):
     assert "does not apply to workers" in deploy(machine, "v1", f"{flags} --health-path /up", code=64)
 
     deploy(machine, "v1", f"{flags} -e TOKEN=1")
-    assert "the queue is unknown" in deploy(machine, "v2", mode="bad-worker", code=76)
-    assert "worker bot crashed" in deploy(machine, "v2", "--worker 'bot=false | cat'", code=76)
+    assert "the queue is unknown" in deploy(machine, "v2", mode="bad-worker", code=75)
+    assert "worker bot crashed" in deploy(machine, "v2b", "--worker 'bot=false | cat'", code=75)
+    machine.sh("kenger deploy shop --rollback")
     assert "warning" not in deploy(machine, "v3")
     runs(machine, "v3", "v3:worker-bot")
     assert "finished the last job of v1" in machine.sh("kenger app logs shop")

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::backend::{Backend, Candidate, Options};
 use super::conflict::{self, Course};
 use super::machines;
+use super::pause::report_pause;
 use super::registry::{Registry, RolloutChoice};
 use crate::process::terminal::warn;
 use crate::{CommandError, Result};
@@ -133,6 +134,8 @@ impl<'a, B: Backend> Deployment<'a, B> {
             Ok(None) => self.withdraw().await,
             Ok(Some(pause)) => {
                 let Candidate { version, rollback_command, .. } = &self.candidate;
+                let way_back = pause.old.as_ref().map(|_| rollback_command.clone());
+                report_pause(self.registry, version, &cause.describe().0, way_back).await;
                 let serving = self.registry.serving().await.ok();
                 Some(pause.advice(version, serving.as_ref(), rollback_command))
             }

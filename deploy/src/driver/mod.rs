@@ -8,7 +8,7 @@
 //!
 //! A [`Backend`] performs the steps on this machine, with systemd units or with containers.
 //!
-//! Modules use each other in one direction: [`pause`] ← [`backend`], [`registry`] ← [`conflict`], [`machines`], [`verdict`] ←
+//! Modules use each other in one direction: [`registry`] ← [`conflict`], [`machines`], [`pause`], [`verdict`] ← [`backend`] ←
 //! [`deployment`] ← [`follow`].
 
 mod backend;
@@ -26,7 +26,9 @@ use kenger_types::{ServiceVersion, parse};
 
 pub(super) use backend::{Backend, Candidate, Options, Tool};
 pub(super) use deployment::{Deployment, hold_requests, hold_timeout};
-pub(super) use pause::{OnFailure, Pause};
+pub(super) use pause::{
+    Activity, CRASH_LOOP_RESTARTS, OnFailure, Pause, announce_pause, report_pause, retract_pause,
+};
 
 pub(super) fn version(text: &str) -> Result<ServiceVersion, String> {
     match parse::trim(text) {

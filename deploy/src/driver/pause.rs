@@ -1,12 +1,25 @@
 //! A failed deployment that waits for the operator.
 //!
 //! Once a job or the new version has run, the data may no longer suit the old version, and the new one may be migrating it. So a
-//! stopped old version stays stopped, and a new one that runs keeps running.
+//! stopped old version stays stopped, and a new one that runs keeps running. The cluster lists the pause as a problem.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use kenger_types::ServiceVersion;
+use kenger_types::inventory::{PauseCause, PauseReport, PausedDeployment};
+use kenger_types::{ErrorCode, ServiceVersion};
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::registry::Registry;
+use crate::process::terminal::warn;
+
+/// A new version that awaits a further restart after this many is in a crash loop. With Docker and systemd, they take some seconds.
+pub(crate) const CRASH_LOOP_RESTARTS: u64 = 7;
+/// How long a registry that does not respond delays a deployment for a report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+/// An error may quote a line of any length.
+const CAUSE_MAX_CHARS: usize = 400;
 
 /// What the user has declared for a version that fails after it or its job has run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -21,11 +34,23 @@ pub(crate) enum OnFailure {
 
 /// What a failure has left on this machine.
 pub(crate) struct Pause {
-    /// A process of the new version runs, or is being restarted.
-    pub(crate) keeps_running: bool,
+    pub(crate) activity: Activity,
     /// The version that the rollback command brings back.
     pub(crate) old: Option<ServiceVersion>,
     pub(crate) is_old_stopped: bool,
+    /// False for an application without a port.
+    pub(crate) is_site: bool,
+    /// Stops the new version until the next deployment or rollback.
+    pub(crate) stop_command: String,
+}
+
+/// What the new version does during a pause.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Activity {
+    Stopped,
+    Running,
+    /// It or a worker has exited, and its supervisor starts it again.
+    Restarting,
 }
 
 impl Pause {
@@ -43,14 +68,21 @@ impl Pause {
             Some(serving) => format!("The site is up, with {}", Vec::from_iter(serving.clone()).join(", ")),
         };
 
-        let mut lines = vec![site];
-        if self.keeps_running && !is_served {
-            lines.push(format!(
+        let mut lines = Vec::from_iter(self.is_site.then_some(site));
+        lines.extend(match self.activity {
+            Activity::Running if !is_served => Some(format!(
                 "{new} keeps running, because it may be migrating. To wait for it, run this command again"
-            ));
-        }
+            )),
+            Activity::Restarting if !is_served => Some(format!(
+                "{new} keeps restarting, in case the cause passes. To try again, run this command again"
+            )),
+            _ => None,
+        });
         if let Some(old) = self.old.as_ref().filter(|_| self.is_old_stopped) {
             lines.push(format!("{old} stays stopped, because {new} or its job may have changed the data"));
+            if self.activity != Activity::Stopped {
+                lines.push(format!("Before you restore data, stop {new}: {}", self.stop_command));
+            }
         }
         lines.push(match &self.old {
             Some(_) if !self.is_old_stopped => {
@@ -67,25 +99,79 @@ impl Pause {
     }
 }
 
+/// Lists a deployment as a problem of the cluster. Only the first line of the `error` is sent; the others quote the application's log.
+pub(crate) async fn report_pause(
+    registry: &Registry,
+    new: &ServiceVersion,
+    error: &str,
+    rollback_command: Option<String>,
+) {
+    let line = error.lines().next().unwrap_or_default();
+    let subject = format!("{} {new} ", registry.namespace);
+    let line = line.strip_prefix(&subject).map_or_else(|| line.to_owned(), |rest| format!("it {rest}"));
+    let cause = line.chars().filter(|char| !char.is_control()).take(CAUSE_MAX_CHARS).collect();
+    report(registry, Some(PausedDeployment::new(new.clone(), PauseCause::Failure(cause), rollback_command)))
+        .await;
+}
+
+/// Is called once the old version must stay stopped, because a command that is killed later can report nothing. The deployment
+/// becomes a problem unless it ends within the `gap`.
+pub(crate) async fn announce_pause(
+    registry: &Registry,
+    new: &ServiceVersion,
+    gap: Duration,
+    rollback_command: String,
+) {
+    let cause = PauseCause::UnfinishedAfterSeconds(gap.as_secs().try_into().unwrap_or(u32::MAX));
+    report(registry, Some(PausedDeployment::new(new.clone(), cause, Some(rollback_command)))).await;
+}
+
+/// Ends the problem of this machine's pause, if there is one.
+pub(crate) async fn retract_pause(registry: &Registry) {
+    report(registry, None).await;
+}
+
+async fn report(registry: &Registry, pause: Option<PausedDeployment>) {
+    let report = PauseReport::new(registry.namespace.clone(), pause);
+    match timeout(REPORT_TIMEOUT, registry.client.report_pause(&report)).await {
+        Ok(Ok(())) => {}
+        // The namespace is gone, or a member is not upgraded yet.
+        Ok(Err(error)) if error.is_not_found() || error.code() == Some(ErrorCode::PathNotFound) => {}
+        _ => warn(
+            "cannot tell the registry whether this deployment is paused, so its list of problems may be wrong",
+        ),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn advice(activity: Activity, is_site: bool, serving: Option<&[&str]>) -> String {
+        let old = Some("v1".parse().unwrap());
+        let pause = Pause { activity, old, is_old_stopped: true, is_site, stop_command: "stop".to_owned() };
+        let serving = serving.map(|all| all.iter().map(ToString::to_string).collect());
+        pause.advice(&"v2".parse().unwrap(), serving.as_ref(), "undo")
+    }
+
     #[test]
     fn the_advice_says_whether_the_site_is_down() {
-        let advice = |keeps_running, serving: Option<&[&str]>| {
-            let pause = Pause { keeps_running, old: Some("v1".parse().unwrap()), is_old_stopped: true };
-            let serving = serving.map(|all| all.iter().map(ToString::to_string).collect());
-            pause.advice(&"v2".parse().unwrap(), serving.as_ref(), "undo")
-        };
-
         assert_eq!(
-            advice(false, Some(&[])),
+            advice(Activity::Stopped, true, Some(&[])),
             "The site is down\nv1 stays stopped, because v2 or its job may have changed the data\n\
              Deploy a fixed version. Or, if v1 works with that data, go back: undo"
         );
-        assert!(advice(true, Some(&[])).starts_with("The site is down\nv2 keeps running"));
-        assert!(advice(true, Some(&["v2"])).starts_with("The site is up, with v2\nv1 stays stopped"));
-        assert!(advice(true, None).starts_with("It is unknown whether the site is up\nv2 keeps running"));
+
+        let running = |serving| advice(Activity::Running, true, serving);
+        assert!(running(Some(&[])).starts_with("The site is down\nv2 keeps running"));
+        assert!(running(Some(&["v2"])).starts_with("The site is up, with v2\nv1 stays stopped"));
+        assert!(running(None).starts_with("It is unknown whether the site is up\nv2 keeps running"));
+    }
+
+    #[test]
+    fn a_version_that_restarts_must_be_stopped_before_a_restore() {
+        let advice = advice(Activity::Restarting, false, Some(&[]));
+        assert!(advice.starts_with("v2 keeps restarting"), "{advice}");
+        assert!(advice.contains("\nBefore you restore data, stop v2: stop\n"), "{advice}");
     }
 }

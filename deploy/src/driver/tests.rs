@@ -19,7 +19,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::registry::Registry;
-use super::{Backend, Candidate, Deployment, Options, Pause, Tool, verdict};
+use super::{Activity, Backend, Candidate, Deployment, Options, Pause, Tool, verdict};
 use crate::{CommandError, Result, eventually};
 
 const OLD: &str = "v1";
@@ -240,7 +240,13 @@ impl Backend for Fake<'_> {
 
     async fn pause(&mut self) -> Result<Option<Pause>> {
         self.step("pause", async {}).await?;
-        Ok(self.machine.pauses.then_some(Pause { keeps_running: true, old: None, is_old_stopped: false }))
+        Ok(self.machine.pauses.then_some(Pause {
+            activity: Activity::Running,
+            old: None,
+            is_old_stopped: false,
+            is_site: true,
+            stop_command: String::new(),
+        }))
     }
 
     async fn begin_withdrawal(&mut self) -> Result<()> {

@@ -14,7 +14,7 @@ use super::history::History;
 use super::paused::Paused;
 use super::pausing::{self, Guard};
 use super::release::{Release, Snapshot};
-use super::startup::{self, Failure};
+use super::startup::{self, FailedStart, Failure};
 use super::{account, directories, hand_over, installed, names, one_off, repair};
 use crate::driver::registry::Registry;
 use crate::driver::{self, Backend, Candidate, Deployment, OnFailure, Options, Pause, Tool, machines};
@@ -37,7 +37,7 @@ pub(super) struct Units<'a> {
     guard: Option<Guard<'a>>,
     /// The deployment had paused before this command.
     was_paused: bool,
-    has_timed_out: bool,
+    failed_start: Option<FailedStart>,
     /// In Unix seconds.
     log_since: u64,
 }
@@ -85,7 +85,7 @@ impl<'a> Units<'a> {
             snapshot,
             suspended: Vec::new(),
             guard,
-            has_timed_out: false,
+            failed_start: None,
             log_since: unix_seconds(),
         };
         let mut deployment = Deployment::new(registry, units, options).await?;
@@ -116,6 +116,7 @@ impl<'a> Units<'a> {
             paused.unit().stop().await?;
         }
         Paused::end(&paused.namespace)?;
+        driver::retract_pause(self.registry).await;
         paused.forget_version(self.version()).await
     }
 
@@ -153,7 +154,7 @@ impl<'a> Units<'a> {
     }
 
     fn rollback_command(&self) -> String {
-        format!("kenger deploy {} --rollback", self.release.namespace)
+        pausing::rollback_command(&self.release.namespace)
     }
 
     fn with_start_hint(&self, mut failure: Failure) -> Failure {
@@ -196,6 +197,7 @@ impl Backend for Units<'_> {
 
     async fn install(&mut self) -> Result<()> {
         let unit = &self.definition.unit;
+        installed::declare_on_failure(self.registry, self.definition.lifecycle.on_failure).await?;
         inventory::record(&self.registry.client, &self.definition.record()).await;
         if !self.is_new() {
             say(&format!("{} {} runs already, as {unit}", unit.namespace, unit.version));
@@ -247,6 +249,9 @@ impl Backend for Units<'_> {
         self.release.is_pending = false;
         self.release.is_stopped = false;
         self.release.save()?;
+        if let Some(guard) = &self.guard {
+            guard.allow_restarts().await?;
+        }
         self.definition.unit.start().await.map(|()| None)
     }
 
@@ -257,7 +262,7 @@ impl Backend for Units<'_> {
             false => is_immediate || hosts_before.is_empty(),
         };
         if let Some(failure) = self.await_version(is_last_check).await? {
-            self.has_timed_out = failure.is_timeout();
+            self.failed_start = failure.start;
             // A queue that is down must not keep the requests on a broken version.
             let is_of_worker = failure.unit.to_string() != self.release.unit().to_string();
             if !(is_rollback && is_of_worker && self.release.has_port()) {
@@ -308,7 +313,7 @@ impl Backend for Units<'_> {
 
     async fn pause(&mut self) -> Result<Option<Pause>> {
         let Some(guard) = &self.guard else { return Ok(None) };
-        let pause = guard.pause(self.has_timed_out).await?;
+        let pause = guard.pause(self.failed_start).await?;
         if pause.is_some() {
             warn_of_overwritten_files(self.registry, self.version()).await?;
         }

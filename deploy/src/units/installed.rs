@@ -8,7 +8,9 @@ use super::definition::Definition;
 use super::environment;
 use super::paused::Paused;
 use super::release::Release;
+use crate::driver::OnFailure;
 use crate::driver::registry::Registry;
+use crate::machine::inventory;
 use crate::{CommandError, Result};
 
 /// How long a command waits for the registry if it also works without it.
@@ -42,6 +44,24 @@ pub(super) async fn find_current(registry: &Registry) -> Result<Option<Release>>
 
 pub(super) async fn current(registry: &Registry) -> Result<Release> {
     find_current(registry).await?.ok_or_else(|| not_deployed(&registry.namespace))
+}
+
+/// `--on-failure` belongs to the application, so every version has the latest value, whichever of them is left running.
+pub(super) async fn declare_on_failure(registry: &Registry, action: Option<OnFailure>) -> Result<()> {
+    for mut release in Release::all(&registry.namespace)? {
+        if release.lifecycle.on_failure == action {
+            continue;
+        }
+        release.lifecycle.on_failure = action;
+        release.save()?;
+
+        if let Ok(definition) = definition(&release, registry)
+            && release.unit().is_enabled().await
+        {
+            inventory::record(&registry.client, &definition.record()).await;
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn not_deployed(namespace: &NamespaceName) -> CommandError {

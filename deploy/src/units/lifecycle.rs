@@ -78,8 +78,8 @@ pub(super) struct LifecycleFlags {
     /// Later commands keep this setting
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = parse::boolean)]
     stop_first: Option<bool>,
-    /// What happens if a version fails after it or --before has run, and may have changed the data. Later commands keep this setting
-    /// [default: pause]
+    /// What happens if a version fails after it or --before has run, and may have changed the data. The application keeps this
+    /// setting, even if this deployment fails [default: pause]
     #[arg(long, value_name = "ACTION")]
     on_failure: Option<OnFailure>,
     /// Keep the replaced version running for an hour, without its workers, so that open pages can load its assets [default: only

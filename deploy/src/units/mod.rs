@@ -202,6 +202,9 @@ async fn deploy(start: Start<'_>, registry: Registry, lock: File) -> Result<()> 
     if lock.is_some() {
         // If this fails, as during a shutdown, the next command repeats it.
         let _ = Attempt::settle_all(&registry, false).await;
+        if !matches!(result, Err(CommandError::Unavailable(_) | CommandError::Registry(_))) {
+            pausing::retract_if_ended(&registry).await;
+        }
     }
     if !is_rollback && matches!(result, Err(CommandError::RolloutFailed(_) | CommandError::Usage(_))) {
         // The deployment's error is the one to report.
@@ -306,7 +309,7 @@ async fn prepare(
             check_unchanged(&definition, &running, registry).await?;
             return Ok((definition, running, options));
         }
-        if !command.rollout.replace {
+        if !command.rollout.replace && !pausing::awaits_restart(&running.unit()).await? {
             check_stalled(&definition, &running, registry)?;
             return Ok((definition, running, options));
         }

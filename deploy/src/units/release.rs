@@ -185,7 +185,7 @@ impl Snapshot {
         }
 
         if self.is_enabled {
-            systemd::systemctl(&["enable", &unit.to_string()]).await?;
+            unit.enable().await?;
         }
         systemd::systemctl(&["daemon-reload"]).await
     }

@@ -77,8 +77,10 @@ pub(super) async fn begin<'a>(
         warn(&problem);
     }
 
-    // Two versions conflict if one of them locks the data. A paused one is stopped anyway, and leaves no setting behind.
-    release.lifecycle.stop_first |= !is_paused && installed::current(registry).await?.lifecycle.stop_first;
+    // Two versions conflict if one of them locks the data. A paused one is stopped anyway, and does not leave that setting behind.
+    let current = installed::current(registry).await?.lifecycle;
+    release.lifecycle.stop_first |= !is_paused && current.stop_first;
+    release.lifecycle.on_failure = current.on_failure;
     command.settings.lifecycle.apply(&mut release.lifecycle);
     let definition = installed::definition(&release, registry)?;
 

@@ -10,6 +10,7 @@ use super::definition::Definition;
 use super::release::Release;
 use super::unit::{STATE_INTERVAL, Unit, UnitState};
 use super::{diagnosis, names};
+use crate::driver::CRASH_LOOP_RESTARTS;
 use crate::machine::systemd;
 use crate::process::terminal::remark;
 use crate::run::short_runs::{RUN_MIN, SHORT_RUNS_MAX};
@@ -28,11 +29,11 @@ pub(super) struct Failure {
     /// Continues a sentence about the version.
     pub(super) problem: String,
     /// Set if the program has never become healthy.
-    start: Option<FailedStart>,
+    pub(super) start: Option<FailedStart>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum FailedStart {
+pub(super) enum FailedStart {
     Exit,
     Timeout,
 }
@@ -40,10 +41,6 @@ enum FailedStart {
 impl Failure {
     pub(super) fn new(unit: Unit, problem: String) -> Self {
         Self { unit, problem, start: None }
-    }
-
-    pub(super) fn is_timeout(&self) -> bool {
-        self.start == Some(FailedStart::Timeout)
     }
 
     /// `since` is the start of the log, in Unix seconds.
@@ -154,12 +151,11 @@ pub(super) async fn is_overdue(release: &Release) -> Result<bool> {
         return Ok(false);
     }
 
-    let [restarts] = systemd::properties(&unit.to_string(), ["NRestarts"]).await?;
     let age = unit.main_process().await?.and_then(|process| {
         let started_seconds = process.stat().ok()?.starttime / procfs::ticks_per_second();
         procfs::Uptime::current().ok()?.uptime_duration().checked_sub(Duration::from_secs(started_seconds))
     });
-    Ok(!matches!(&*restarts, "" | "0") || age.is_some_and(|age| age >= release.lifecycle.start_timeout()))
+    Ok(unit.restarts().await? > 0 || age.is_some_and(|age| age >= release.lifecycle.start_timeout()))
 }
 
 /// Returns the application's other running versions.
@@ -175,12 +171,20 @@ pub(super) async fn running_beside(unit: &Unit) -> Result<Vec<Release>> {
 
 async fn start_problem(unit: &Unit, timeout: Duration) -> Result<Option<(FailedStart, String)>> {
     let deadline = Instant::now() + timeout;
+    let exit = || Ok(Some((FailedStart::Exit, "exited before it passed its health check".to_owned())));
+    let is_first_start = unit.first_start_file().exists();
+    let restarts_max = unit.restarts().await? + CRASH_LOOP_RESTARTS;
     let mut shown = String::new();
     loop {
         match unit.state().await? {
             UnitState::Ready => return Ok(None),
-            UnitState::Stopped => {
-                return Ok(Some((FailedStart::Exit, "exited before it passed its health check".to_owned())));
+            UnitState::Stopped => return exit(),
+            UnitState::Starting(_)
+                if is_first_start
+                    && unit.is_awaiting_restart().await?
+                    && (unit.restarts().await? >= restarts_max || Instant::now() >= deadline) =>
+            {
+                return exit();
             }
             UnitState::Starting(problem) if Instant::now() >= deadline => {
                 let timeout = text::age(timeout.as_secs());

@@ -139,6 +139,17 @@ impl Unit {
         Ok(state == "auto-restart" && result != "success")
     }
 
+    /// As [`Self::has_crashed`], but after any exit.
+    pub(super) async fn is_awaiting_restart(&self) -> Result<bool> {
+        systemd::properties(&self.to_string(), ["SubState"]).await.map(|[state]| state == "auto-restart")
+    }
+
+    /// Returns how often systemd has restarted it since a command has started it.
+    pub(super) async fn restarts(&self) -> Result<u64> {
+        let [restarts] = systemd::properties(&self.to_string(), ["NRestarts"]).await?;
+        Ok(restarts.parse().unwrap_or_default())
+    }
+
     /// Returns true if the program has an exclusive lock on a file.
     pub(super) fn has_file_lock(&self) -> bool {
         let name = self.to_string();
@@ -193,6 +204,11 @@ impl Unit {
     /// Returns true if it starts at boot.
     pub(super) async fn is_enabled(&self) -> bool {
         systemd::systemctl(&["--quiet", "is-enabled", &self.to_string()]).await.is_ok()
+    }
+
+    /// Makes it start at boot, and restart after each exit.
+    pub(super) async fn enable(&self) -> Result<()> {
+        systemd::systemctl(&["enable", &self.to_string()]).await
     }
 
     /// Returns before the unit is ready.

@@ -31,7 +31,7 @@ use clap::Args;
 use super::context::Context;
 use crate::process::signals::StopSignals;
 use crate::process::terminal::{say, warn};
-use crate::{CommandError, Result, block_on};
+use crate::{CommandError, Result, block_on, driver};
 use act::{Holds, interrupted};
 use decide::decide;
 use docker::host::Host;
@@ -112,6 +112,9 @@ async fn run_session<'a>(
         records.failed.set(true)?;
     }
     let result = release(&session, holds, &mut records).await;
+    if records.unfinished.get().is_none() && matches!(result, Ok(()) | Err(CommandError::RolloutFailed(_))) {
+        driver::retract_pause(&session.registry).await;
+    }
     act::tidy_up(&session.service, &mut records).await;
     if !request.rollback && matches!(result, Err(CommandError::RolloutFailed(_))) {
         warn(&format!(

@@ -10,7 +10,6 @@ use kenger_types::api::{NamespaceDelete, NodeDelete, ResourceBatch, ResourceDele
 use kenger_types::inventory::TokenClaim;
 use kenger_types::route::{Restrictions, Route};
 
-use crate::Result;
 use crate::driver::machines;
 use crate::driver::registry::Registry;
 use crate::machine::layout::{Layout, failed};
@@ -24,6 +23,7 @@ use crate::units::paused::Paused;
 use crate::units::recovery::Recovery;
 use crate::units::release::Release;
 use crate::units::{installed, lock, names};
+use crate::{Result, driver};
 
 #[derive(Args)]
 pub struct RemoveCommand {
@@ -61,6 +61,7 @@ pub(super) async fn remove(command: &RemoveCommand) -> Result<()> {
     let _deferred = StopSignals::listen()?;
     systemd::systemctl(&["stop", &format!("{}*.service", names::unit_prefix(namespace))]).await?;
     Paused::end(namespace)?;
+    driver::retract_pause(&registry).await;
     for release in &releases {
         release.remove().await?;
     }

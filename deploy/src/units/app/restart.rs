@@ -17,7 +17,8 @@ use crate::units::paused::Paused;
 use crate::units::release::Release;
 use crate::units::unit::{STATE_INTERVAL, UnitState};
 use crate::units::{
-    account, cleanup, directories, hand_over, installed, link_warnings, lock, repair, startup, variables,
+    account, cleanup, directories, hand_over, installed, link_warnings, lock, pausing, repair, startup,
+    variables,
 };
 use crate::{CommandError, Result, driver};
 
@@ -37,6 +38,7 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     if let Some(paused) = Paused::displacing(namespace)? {
         return Err(paused.rejection());
     }
+    pausing::retract_if_ended(&registry).await;
     History::update(&registry, History::begin_change).await?;
     repair::pin_links(&registry, None).await?;
     let mut release = installed::current(&registry).await?;
@@ -69,7 +71,7 @@ pub(super) async fn restart(command: &RestartCommand) -> Result<()> {
     release.is_stopped = false;
     release.save()?;
     let mut record = definition.record();
-    record.overrides = command.lifecycle.given();
+    record.overrides.extend(command.lifecycle.given());
     inventory::record(&registry.client, &record).await;
 
     let limit = release.lifecycle.drain_timeout();

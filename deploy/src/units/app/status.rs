@@ -8,7 +8,6 @@ use tokio::time::timeout;
 
 use crate::driver::machines;
 use crate::driver::registry::Registry;
-use crate::machine::systemd;
 use crate::process::env::unix_seconds;
 use crate::process::terminal::{say, warn};
 use crate::units::history::{History, Plan};
@@ -53,6 +52,8 @@ pub(super) async fn show(namespace: &NamespaceName) -> Result<()> {
         ("user", current.user.clone()),
         ("data", names::state_directory(namespace).display().to_string()),
     ];
+    facts
+        .extend(definition.invocation.env_files.paths().map(|path| ("env-file", path.display().to_string())));
     facts.extend(definition.invocation.health_path.map(|path| ("health-path", path.to_string())));
     facts.extend(current.lifecycle.flags());
     match timeout(LOOKUP_TIMEOUT, cluster_facts(&registry)).await {
@@ -152,8 +153,8 @@ async fn describe(unit: &Unit, if_ready: impl Future<Output = String>) -> Result
         UnitState::Stopping => "stopping".to_owned(),
         UnitState::Stopped => return Ok("stopped".to_owned()),
     };
-    let [restarts] = systemd::properties(&unit.to_string(), ["NRestarts"]).await?;
-    Ok(if matches!(&*restarts, "" | "0") { state } else { format!("{state} (restarts: {restarts})") })
+    let restarts = unit.restarts().await?;
+    Ok(if restarts == 0 { state } else { format!("{state} (restarts: {restarts})") })
 }
 
 /// Returns what the gateways' checks say about the version on this machine.

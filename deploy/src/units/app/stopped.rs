@@ -65,7 +65,7 @@ pub(super) async fn set(registry: &Registry, settings: &Settings, migrates: bool
     let mut record = new.record();
     let SettingsDifference { removed, changed, added, .. } =
         SettingsDifference::between(&old.settings(), &record.settings);
-    record.overrides = [removed, changed, added].into_iter().flatten().collect();
+    record.overrides.extend([removed, changed, added].into_iter().flatten());
     inventory::record(&registry.client, &record).await;
     say(&format!(
         "{namespace} {} stays stopped; `kenger app start {namespace}` will use the new values",

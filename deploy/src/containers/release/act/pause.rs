@@ -8,7 +8,7 @@ use crate::containers::release::plan::role::Role;
 use crate::containers::release::plan::{DATA_WARNING, Plan, Reaction};
 use crate::containers::release::project::definition::Order;
 use crate::containers::release::records::previous::Previous;
-use crate::driver::Pause;
+use crate::driver::{self, Activity, Pause};
 use crate::process::terminal::warn;
 
 /// Returns `None` if the version is to be withdrawn. No job runs then.
@@ -20,14 +20,25 @@ pub(super) async fn after_failure(attempt: &mut Attempt<'_>) -> Result<Option<Pa
 
     let is_new = |container: &&Container| container.is_in(&attempt.new);
     let is_active = attempt.has_late_dependency || containers.iter().filter(is_new).any(Container::is_active);
+    let is_restarting = |container: &Container| container.is_active() && !container.is_running();
+    let activity = if containers.iter().filter(is_new).any(is_restarting) {
+        Activity::Restarting
+    } else if is_active && attempt.progress != Progress::Ended {
+        Activity::Running
+    } else {
+        Activity::Stopped
+    };
+    let service = attempt.service();
     let pause = Pause {
-        keeps_running: is_active && attempt.progress != Progress::Ended,
+        activity,
+        is_site: true,
+        stop_command: service.flags.compose_line(&["stop", service.name]),
         old: attempt.way_back.as_ref().map(|way_back| way_back.previous.version.clone()),
         is_old_stopped: stops_first && plan.change.replaces,
     };
 
     // A canary that has been ready has ended its migration.
-    let may_migrate = pause.keeps_running && attempt.progress != Progress::Ready;
+    let may_migrate = is_active && attempt.progress == Progress::Starting;
     let is_risky = may_migrate || (has_run && pause.is_old_stopped);
     let can_return = pause.old.is_some() || attempt.old.iter().any(Container::is_running);
     if (plan.reaction == Reaction::Pause && is_risky) || (pause.is_old_stopped && !can_return) {
@@ -52,12 +63,23 @@ pub(super) async fn after_failure(attempt: &mut Attempt<'_>) -> Result<Option<Pa
     Ok(None)
 }
 
+/// Precedes the first job or container of the version. The cluster then names the pause even if this command is killed.
+pub(super) async fn announce(attempt: &Attempt<'_>) {
+    if keeps_old_stopped(attempt.plan) {
+        let version = &attempt.plan.change.version;
+        driver::announce_pause(&attempt.session.registry, version, attempt.gap(), attempt.rollback_command())
+            .await;
+    }
+}
+
+fn keeps_old_stopped(Plan { reaction, change, .. }: &Plan) -> bool {
+    *reaction == Reaction::Pause && change.order == Order::StopFirst && change.replaces
+}
+
 /// Precedes the start of any other service, and the wait for the version. A kill or a reboot must then leave the project as a pause
 /// does. This cannot wait until a job runs: the engine fills each empty volume of a container that it creates.
 pub(super) async fn prepare(attempt: &mut Attempt<'_>) {
-    let Plan { reaction, change, .. } = attempt.plan;
-    let stops_old = change.order == Order::StopFirst && change.replaces;
-    if *reaction != Reaction::Pause || !stops_old || attempt.has_retired_old {
+    if !keeps_old_stopped(attempt.plan) || attempt.has_retired_old {
         return;
     }
 

@@ -15,7 +15,7 @@ use crate::containers::release::docker::service::names;
 use crate::containers::release::plan::Change;
 use crate::containers::release::session::is_node_of;
 use crate::containers::{labels, metadata};
-use crate::driver::{Backend, Candidate, Pause, Tool};
+use crate::driver::{self, Backend, Candidate, Pause, Tool};
 use crate::process::terminal::{say, warn};
 use crate::{CommandError, Result};
 
@@ -63,6 +63,7 @@ impl Backend for Attempt<'_> {
 
     async fn run_jobs(&mut self, _: &CancellationToken) -> Result<Option<Failure>> {
         recording::note_first_run(self)?;
+        pause::announce(self).await;
         let failure = steps::run(self, &self.plan.steps.jobs).await?;
         Ok(failure.map(|failure| Failure {
             problem: format!("was not started, because {}", failure.problem),
@@ -105,10 +106,12 @@ impl Backend for Attempt<'_> {
         // The old containers are gone by now, so the operator decides.
         if let Some(failure) = result? {
             failure.show_log(self.service()).await;
+            let version = &self.plan.change.version;
+            let problem = format!("{version} has won, but {}", failure.problem);
+            driver::report_pause(&self.session.registry, version, &problem, Some(self.rollback_command()))
+                .await;
             return Err(CommandError::Unconfirmed(format!(
-                "{} has won, but {}; if that is intended, add --now\nRelease a fixed version. To go back: {}",
-                self.plan.change.version,
-                failure.problem,
+                "{problem}; if that is intended, add --now\nRelease a fixed version. To go back: {}",
                 self.rollback_command()
             )));
         }

@@ -3,13 +3,14 @@
 use tokio::time::{Instant, sleep};
 
 use super::failure::{Failure, exit_of};
-use super::readiness::{CRASH_LOOP_RESTARTS, recovery_timeout};
+use super::readiness::recovery_timeout;
 use super::{checks, crashes};
 use crate::Result;
 use crate::containers::container::{Container, HealthStatus};
 use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::docker::service::{Service, names};
 use crate::containers::release::session::Session;
+use crate::driver::CRASH_LOOP_RESTARTS;
 use crate::process::terminal::say;
 
 /// Waits while the `front` reaches no server, and one of the `dependencies` may still be starting. Returns false if that is not so.

@@ -12,6 +12,7 @@ use crate::containers::release::act::traffic::drain::{self, stop_timeout};
 use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::session::{Session, is_node_of};
 use crate::containers::{labels, metadata};
+use crate::driver::CRASH_LOOP_RESTARTS;
 use crate::driver::verdict::PATIENCE;
 use crate::process::terminal::say;
 use crate::{Result, driver};
@@ -26,8 +27,6 @@ const REPLICAS_TIMEOUT: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// For the engine to remove and create containers twice, also on a busy machine.
 const ENGINE_TIME: Duration = Duration::from_secs(60);
-/// A container that waits for this restart is in a crash loop. The engine has paused for 6 seconds in all, and now does so again.
-pub(super) const CRASH_LOOP_RESTARTS: u64 = 7;
 
 fn start_timeout(session: &Session<'_>, container: &Container) -> Duration {
     let own = container.config.healthcheck.time_to_verdict() + REGISTRATION_TIMEOUT;
