@@ -10,6 +10,10 @@ use super::project::definition::Order;
 use super::project::graph::Project;
 use crate::containers::container::Container;
 
+/// What a shell reports after the signals of `docker stop`.
+const SIGTERM_EXIT_CODE: i64 = 143;
+const SIGKILL_EXIT_CODE: i64 = 137;
+
 /// The result of one look: the snapshot, and the engine's own descriptions, with which a plan is carried out.
 pub(super) struct Observation {
     pub(super) snapshot: Snapshot,
@@ -36,7 +40,7 @@ impl Observation {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Snapshot {
-    /// With the services that `docker compose up` would start, and those of other profiles that run.
+    /// With the services that `docker compose up` would start, and those of other profiles that run or are stopped workers.
     pub(super) project: Project,
     /// The file's other services. A rollback does not ask for them.
     pub(super) inactive: Vec<String>,
@@ -154,6 +158,13 @@ impl Instance {
         !self.is_running() && self.exit_code != 0
     }
 
+    /// For a container that is down: returns false if it has ended without an operator.
+    pub(super) fn was_stopped(&self) -> bool {
+        let is_signalled =
+            self.exit_code == SIGTERM_EXIT_CODE || (self.exit_code == SIGKILL_EXIT_CODE && !self.oom_killed);
+        self.restarts_always || self.status == "paused" || is_signalled
+    }
+
     pub(super) fn has_version(&self, version: &ServiceVersion) -> bool {
         self.template.version.as_ref() == Some(version)
     }
@@ -162,13 +173,6 @@ impl Instance {
     pub(super) fn is_like(&self, other: &Self) -> bool {
         self.template.image == other.template.image && self.hash == other.hash
     }
-}
-
-/// Returns true for what a shell reports after the signals of `docker stop`.
-pub(super) fn is_exit_by_stop(exit_code: i64, oom_killed: bool) -> bool {
-    const SIGKILL_EXIT_CODE: i64 = 137;
-    const SIGTERM_EXIT_CODE: i64 = 143;
-    exit_code == SIGTERM_EXIT_CODE || (exit_code == SIGKILL_EXIT_CODE && !oom_killed)
 }
 
 pub(super) fn names(containers: &[&Instance]) -> Vec<String> {
@@ -282,6 +286,8 @@ pub(super) struct Replaced {
     pub(super) present: Vec<String>,
     #[serde(default)]
     pub(super) companions: BTreeMap<String, Fate>,
+    #[serde(default)]
+    pub(super) stopped: BTreeSet<String>,
     #[serde(default)]
     pub(super) one_shots: Vec<String>,
 }

@@ -38,6 +38,11 @@ pub(super) async fn start_all(service: &Service<'_>, names: &[String]) -> Result
 
 /// `scales` has the services, each with the number of its containers.
 async fn start<'a>(service: &Service<'a>, mut scales: Vec<(&'a str, usize)>) -> Result<()> {
+    // Without a name, Compose would start the whole project.
+    if scales.is_empty() {
+        return Ok(());
+    }
+
     // Compose waits for the health of a dependency only if the command names that too.
     if scales.iter().any(|(name, _)| service.project.awaits_health(name, service.name)) {
         let own = service.containers().await?;
@@ -80,7 +85,9 @@ pub(super) async fn restore(service: &Service<'_>, names: &[String], way_back: O
             error.describe().0,
             service.flags.compose_line(&["up", "-d", "--no-deps", name])
         ));
-        if let Err(error) = keep_running(service, name).await {
+        if way_back.is_none_or(|way_back| !way_back.stopped.contains(name))
+            && let Err(error) = keep_running(service, name).await
+        {
             warn(&format!("cannot start {name}: {}", error.describe().0));
         }
     }
@@ -105,7 +112,7 @@ pub(super) async fn restore_dependencies(
 }
 
 async fn restore_one(service: &Service<'_>, record: &Previous) -> Result<()> {
-    let (present, _) = record.partition(service).await?;
+    let (present, replaced) = record.partition(service).await?;
     let recorded = record.containers()?;
     if present.len() < recorded.len() {
         if let Some(file) = service.copied_file().filter(|_| !record.has_own_files) {
@@ -118,7 +125,8 @@ async fn restore_one(service: &Service<'_>, record: &Previous) -> Result<()> {
     }
 
     record.take_over(service).await?;
-    if recorded.iter().any(Container::is_active) {
+    // An operator may have started it since the release.
+    if recorded.iter().chain(&replaced).any(Container::is_active) {
         hooks::start(service, &service.containers().await?).await?;
     }
     Ok(())

@@ -44,13 +44,15 @@ pub(super) async fn start_service(attempt: &mut Attempt<'_>) -> Result<()> {
     }
 }
 
-/// Gives companions the version, and starts them.
+/// Gives companions the version, and starts those that do not stay stopped.
 pub(super) async fn update(attempt: &mut Attempt<'_>, names: &[String]) -> Result<()> {
     say(&format!("updating {}", names.join(", ")));
     for name in names {
         create_companion(attempt, name).await?;
     }
-    companions::start_all(attempt.service(), names).await
+
+    let started = Vec::from_iter(attempt.plan.companions.started(names).cloned());
+    companions::start_all(attempt.service(), &started).await
 }
 
 pub(super) async fn create_companion(attempt: &mut Attempt<'_>, name: &str) -> Result<()> {

@@ -179,6 +179,7 @@ async fn describe_way_back(
     }
     previous.replaced_by = plan.change.version.clone();
     previous.order = Some(order);
+    previous.stopped.clone_from(&plan.companions.stopped);
     previous.one_shots.clone_from(&plan.companions.one_shots);
     unfinished.image.clone_from(&attempt.model.image);
     unfinished.outgoing = attempt.old.iter().map(|old| old.id().to_owned()).collect();

@@ -24,7 +24,8 @@ pub(super) async fn name_what_is_left(attempt: &Attempt<'_>) -> Result<()> {
         let name = node.metadata.get(metadata::CONTAINER_NAME).unwrap_or("a node");
         warn(&format!("{name} at {} is on standby; run this command there too", node.host));
     }
-    for failure in crashes::find_failures(service, &plan.companions.lasting()).await? {
+    let started = Vec::from_iter(plan.companions.started(&plan.companions.lasting()).cloned());
+    for failure in crashes::find_failures(service, &started).await? {
         warn(&failure.problem);
     }
     for one_shot in one_shots::started(attempt).await? {

@@ -54,7 +54,7 @@ impl Hazards {
         let Scope { companions, needs, .. } = scope;
         let mut hazards = Self {
             dependencies: companions.dependencies.clone(),
-            workers: companions.workers.clone(),
+            workers: companions.started(&companions.workers).cloned().collect(),
             is_paused: situation.unfinished.is_some_and(|record| record.order == Some(Order::StopFirst))
                 && !situation.existing.iter().any(|container| container.has_node),
             runs_elsewhere: snapshot.namespace.runs_elsewhere,

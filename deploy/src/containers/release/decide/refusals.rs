@@ -98,7 +98,7 @@ pub(super) fn check_namesakes(situation: &Situation<'_>, scope: &Scope, change: 
     }
 
     // Dependencies run by then.
-    let followers = scope.companions.workers.iter().chain(&scope.companions.sidecars);
+    let followers = scope.companions.started(&scope.companions.workers).chain(&scope.companions.sidecars);
     let stops_them = change.order == Order::StopFirst && !change.old.is_empty();
     let mut down = followers.filter(|name| stops_them || !snapshot.is_active(name));
     match down.find_map(|name| Some((name, snapshot.namesakes.get(name)?))) {

@@ -6,30 +6,21 @@ use crate::containers::labels;
 use crate::containers::release::plan::role::{Reason, Role};
 use crate::containers::release::plan::step::Action;
 use crate::containers::release::project::definition::{Definition, Dependency, Order};
-use crate::containers::release::snapshot::{Instance, is_exit_by_stop};
 
 pub(super) fn of_service(situation: &Situation<'_>, name: &str, definition: &Definition) -> (Role, Reason) {
     let needed =
         situation.project.dependencies_of(situation.service).into_iter().find(|(needed, _)| needed == name);
-    let other = Other {
-        situation,
-        name,
-        definition,
-        containers: situation.snapshot.containers_of(name),
-        dependency: needed.map(|(_, dependency)| dependency),
-    };
+    let other = Other { situation, name, definition, dependency: needed.map(|(_, dependency)| dependency) };
 
-    let is_unfinished =
-        situation.unfinished.is_some_and(|unfinished| unfinished.companions.contains_key(name));
     let exclusion = other.exclusion();
     let declaration = other.declaration();
     let has_other_role = matches!(exclusion, Some(Reason::InactiveProfile | Reason::AwaitedToComplete))
         || declaration.0 == Role::OneShot;
     if situation.project.sidecars_of(situation.service).iter().any(|sidecar| sidecar == name) {
         (Role::Sidecar, Reason::JoinsNamespaces)
-    } else if is_unfinished && !has_other_role {
+    } else if situation.is_unfinished(name) && !has_other_role {
         // That release may have stopped it, so only a declaration takes it out.
-        (other.lasting_role(), Reason::ChangedWithRelease)
+        other.lasting(Reason::ChangedWithRelease)
     } else {
         exclusion.map_or(declaration, |reason| (Role::LeftAlone, reason))
     }
@@ -82,7 +73,6 @@ struct Other<'a> {
     situation: &'a Situation<'a>,
     name: &'a str,
     definition: &'a Definition,
-    containers: Vec<&'a Instance>,
     /// What the released service demands of it, also indirectly.
     dependency: Option<Dependency>,
 }
@@ -90,7 +80,7 @@ struct Other<'a> {
 impl Other<'_> {
     /// Says why it is no companion.
     fn exclusion(&self) -> Option<Reason> {
-        let Situation { project, service, definition: released, .. } = self.situation;
+        let Situation { project, snapshot, service, definition: released, .. } = self.situation;
         Some(if labels::has_any(&self.definition.labels) && !self.situation.has_inherited_labels(self.name) {
             Reason::Labelled
         } else if !project.share_code(self.name, service) {
@@ -99,7 +89,7 @@ impl Other<'_> {
             Reason::PublishesPort
         } else if self.dependency.as_ref().is_some_and(Dependency::is_job) {
             Reason::AwaitedToComplete
-        } else if self.dependency.is_some() && !self.any(Instance::is_active) {
+        } else if self.dependency.is_some() && !snapshot.is_active(self.name) {
             Reason::NeededAndDown
         } else if self.dependency.is_some() && released.order() == Some(Order::StartFirst) {
             Reason::NeededByOldVersion
@@ -112,10 +102,9 @@ impl Other<'_> {
 
     fn declaration(&self) -> (Role, Reason) {
         if self.definition.restarts_always() {
-            match self.containers.is_empty() {
+            match self.situation.snapshot.containers_of(self.name).is_empty() {
                 true => (Role::LeftAlone, Reason::NeverCreated),
-                false if self.was_stopped() => (Role::LeftAlone, Reason::Stopped),
-                false => (self.lasting_role(), Reason::RestartsAlways),
+                false => self.lasting(Reason::RestartsAlways),
             }
         } else if self.dependency.as_ref().is_some_and(Dependency::needs_health) {
             (Role::Dependency, Reason::AwaitedToBeHealthy)
@@ -126,21 +115,11 @@ impl Other<'_> {
         }
     }
 
-    fn lasting_role(&self) -> Role {
-        if self.dependency.is_some() { Role::Dependency } else { Role::Worker }
-    }
-
-    /// Returns true if it is down because of an operator.
-    fn was_stopped(&self) -> bool {
-        !self.any(Instance::is_active)
-            && self.any(|container| {
-                container.restarts_always
-                    || container.status == "paused"
-                    || is_exit_by_stop(container.exit_code, container.oom_killed)
-            })
-    }
-
-    fn any(&self, test: impl Fn(&Instance) -> bool) -> bool {
-        self.containers.iter().any(|container| test(container))
+    fn lasting(&self, reason: Reason) -> (Role, Reason) {
+        match self.dependency {
+            Some(_) => (Role::Dependency, reason),
+            None if self.situation.is_stopped(self.name) => (Role::Worker, Reason::Stopped),
+            None => (Role::Worker, reason),
+        }
     }
 }

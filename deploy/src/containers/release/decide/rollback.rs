@@ -94,6 +94,7 @@ fn find_unrecorded(situation: &Situation<'_>, versions: &BTreeSet<&ServiceVersio
         lacks_image: false,
         present: names(&kept),
         companions: BTreeMap::new(),
+        stopped: BTreeSet::new(),
         one_shots: Vec::new(),
     })
 }

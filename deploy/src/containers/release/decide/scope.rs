@@ -29,7 +29,7 @@ impl Scope {
                 Role::Undeclared => would_be_created(situation, name),
                 Role::Worker | Role::Dependency => {
                     // A dry run that has failed, as for a missing volume, confirms nothing.
-                    reason == Reason::ChangedWithRelease || (!is_up_to_date && !situation.is_current(name))
+                    situation.is_unfinished(name) || (!is_up_to_date && !situation.is_current(name))
                 }
             };
             parts.insert(name.to_owned(), Part { role, reason, changes });
@@ -42,6 +42,8 @@ impl Scope {
             Vec::from_iter(found.map(|(name, _)| name.clone()))
         };
         let mut companions = arrange(situation, changing(&[Role::Worker, Role::Dependency]));
+        let stopped = parts.iter().filter(|(_, part)| part.changes && part.reason == Reason::Stopped);
+        companions.stopped = stopped.flat_map(|(name, _)| situation.project.with_sidecars(name)).collect();
         if is_up_to_date
             && situation.unfinished.is_none()
             && situation.existing.iter().all(|own| own.is_running())
@@ -60,6 +62,7 @@ impl Scope {
     pub(super) fn of_rollback(situation: &Situation<'_>, target: &Replaced) -> Self {
         let mut companions = arrange(situation, target.companions.keys().cloned().collect());
         companions.one_shots.clone_from(&target.one_shots);
+        companions.stopped.clone_from(&target.stopped);
         let kept = |(name, dependency)| Need { name, dependency, action: Action::Keep };
         let needs = Vec::from_iter(dependencies(situation, &companions).into_iter().map(kept));
 
@@ -206,7 +209,7 @@ fn arrange(Situation { project, service, .. }: &Situation<'_>, lasting: Vec<Stri
     let needed = others.iter().filter(|name| project.depends_on(service, name));
     let needed = Vec::from_iter(needed.flat_map(|name| project.with_sidecars(name)));
     let (dependencies, workers) = others.into_iter().partition(|name| needed.contains(name));
-    Companions { dependencies, sidecars, workers, one_shots: Vec::new() }
+    Companions { dependencies, sidecars, workers, ..Companions::default() }
 }
 
 /// Returns those of the one-shots that do not run as the job of another service, in the order of their start.

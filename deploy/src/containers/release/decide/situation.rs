@@ -81,6 +81,20 @@ impl<'a> Situation<'a> {
             && containers.iter().all(|container| container.freshness == Freshness::Current)
     }
 
+    /// Returns true if a service is a companion in the unfinished release.
+    pub(super) fn is_unfinished(&self, name: &str) -> bool {
+        self.unfinished.is_some_and(|record| record.companions.contains_key(name))
+    }
+
+    /// Returns true if a service is down because of an operator, and not because of a crash or the unfinished release.
+    pub(super) fn is_stopped(&self, name: &str) -> bool {
+        let was_stopped = match self.unfinished.filter(|_| self.is_unfinished(name)) {
+            Some(record) => record.stopped.contains(name),
+            None => self.snapshot.containers_of(name).into_iter().any(Instance::was_stopped),
+        };
+        was_stopped && !self.snapshot.is_active(name)
+    }
+
     /// Returns true if another service serves nothing, but has the released one's code and namespace, as after `<<: *web`.
     pub(super) fn has_inherited_labels(&self, name: &str) -> bool {
         let other = self.project.definition(name);

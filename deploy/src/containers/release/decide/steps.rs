@@ -230,7 +230,7 @@ impl<'a> Schedule<'a> {
             return drain.into_iter().chain([Step::StopOld]).collect();
         }
 
-        let mut steps = vec![Step::StopWorkers(workers.clone())];
+        let mut steps = vec![Step::StopWorkers(self.companions.started(workers).cloned().collect())];
         steps.extend(drain);
         // Otherwise Compose stops them as it replaces them. That is the shortest gap for callers that bypass the gateways.
         steps.extend(migrates.then_some(Step::StopOld));
@@ -245,7 +245,7 @@ impl<'a> Schedule<'a> {
     /// The new containers start beside the old ones, and the companions follow the winner.
     fn start_first(&mut self) {
         let Situation { request, snapshot, unfinished, .. } = self.situation;
-        let Companions { dependencies, sidecars, workers, one_shots } = self.companions;
+        let Companions { dependencies, sidecars, workers, one_shots, .. } = self.companions;
         // A canary that is judged before its migration has ended loses, and leaves the old version on the new schema.
         let migrations = launched(self.needs).filter(|_| self.change.needs_start).chain(one_shots);
         let mut awaited = Vec::from_iter(migrations.filter(|_| self.steps.has_canary).cloned());
@@ -281,7 +281,8 @@ impl<'a> Schedule<'a> {
             false => clean_up.push(Step::Follow(sidecars.clone())),
         }
         if self.change.replaces && !request.now && !request.rollback {
-            clean_up.push(Step::WatchCompanions(self.companions.lasting()));
+            let lasting = self.companions.lasting();
+            clean_up.push(Step::WatchCompanions(self.companions.started(&lasting).cloned().collect()));
         }
         self.steps.clean_up = clean_up;
     }

@@ -8,6 +8,7 @@ use tokio::sync::Mutex;
 
 use super::environment::Environment;
 use super::host::{Host, decode, unreadable};
+use crate::containers::release::project::definition::Definition;
 use crate::containers::release::project::graph::Project;
 use crate::containers::release::request::ComposeFlags;
 use crate::process::terminal::warn;
@@ -33,7 +34,7 @@ impl<'a> Draft<'a> {
         let config = whole.as_deref().map_or_else(|_| Ok(json!({})), decode)?;
         let mut draft = Self { host, flags, config, inactive: Vec::new() };
 
-        match (draft.add(service).await, whole) {
+        match (draft.add(service, |_| true).await, whole) {
             (Ok(_), Ok(_)) => {}
             // Another service may lack its `env_file`.
             (Ok(_), Err(_)) => warn(&format!(
@@ -50,22 +51,30 @@ impl<'a> Draft<'a> {
         self.config["name"].as_str().unwrap_or_default()
     }
 
-    /// Also reads these services, as far as the file has them.
-    pub(crate) async fn include(&mut self, services: BTreeSet<String>) {
-        for service in services {
-            let added = self.add(&service).await.unwrap_or_default();
+    /// Also reads these services, as far as the file has them and they are wanted.
+    pub(crate) async fn include(
+        &mut self,
+        services: impl Iterator<Item = &str>,
+        is_wanted: fn(&Definition) -> bool,
+    ) {
+        for service in BTreeSet::from_iter(services) {
+            let added = self.add(service, is_wanted).await.unwrap_or_default();
             let has_profile = |name: &String| self.config["services"][name]["profiles"].is_array();
             self.inactive.extend(added.into_iter().filter(has_profile));
         }
     }
 
     /// Returns the new services. Naming one enables its profile, and Compose then prints only what that one needs.
-    async fn add(&mut self, service: &str) -> Result<Vec<String>> {
+    async fn add(&mut self, service: &str, is_wanted: fn(&Definition) -> bool) -> Result<Vec<String>> {
         if self.config["services"][service].is_object() {
             return Ok(Vec::new());
         }
 
         let more = self.host.compose_json(&self.flags.command(&[&CONFIG[..], &[service]].concat())).await?;
+        if !is_wanted(&decode(&more["services"][service].to_string())?) {
+            return Ok(Vec::new());
+        }
+
         let mut added = keys(&more["services"]);
         added.retain(|name| self.config["services"][name].is_null());
 

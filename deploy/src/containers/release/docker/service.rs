@@ -31,7 +31,7 @@ pub(crate) struct Service<'a> {
     /// For the commands that the operator is advised to run.
     pub(crate) flags: &'a ComposeFlags,
     pub(crate) model: Arc<Model>,
-    /// With the services that `docker compose up` would start, and those of other profiles that run.
+    /// With the services that `docker compose up` would start, and those of other profiles that run or are stopped workers.
     pub(crate) project: Project,
     pub(crate) name: &'a str,
     pub(crate) definition: Definition,
@@ -49,10 +49,17 @@ impl<'a> Service<'a> {
     ) -> Result<Self> {
         let mut draft = Draft::read(host, flags, name).await?;
         let filters = [filter("project", draft.project_name()), filter("oneoff", "False")];
-        let format = r#"--format={{.Label "com.docker.compose.service"}}"#;
-        let running = host.docker(&["ps", "--filter", &filters[0], "--filter", &filters[1], format]).await?;
-        let stopped = unfinished(draft.project_name())?;
-        draft.include(running.lines().map(str::to_owned).chain(stopped).collect()).await;
+        let format = r#"--format={{.State}} {{.Label "com.docker.compose.service"}}"#;
+        let all =
+            host.docker(&["ps", "--all", "--filter", &filters[0], "--filter", &filters[1], format]).await?;
+        let (down, up): (BTreeSet<_>, BTreeSet<_>) = (all.lines().filter_map(|line| line.split_once(' ')))
+            .partition(|(state, _)| ["created", "exited"].contains(state));
+
+        let unfinished = unfinished(draft.project_name())?;
+        draft
+            .include(up.iter().map(|(_, name)| *name).chain(unfinished.iter().map(String::as_str)), |_| true)
+            .await;
+        draft.include(down.iter().map(|(_, name)| *name), Definition::restarts_always).await;
 
         let (model, project) = draft.resolve().await?;
         let is_old_compose = is_old_compose(&host.docker(&["compose", "version", "--short"]).await?);

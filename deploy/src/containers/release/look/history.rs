@@ -43,6 +43,7 @@ fn replaced(service: &Service<'_>, record: &Previous, inventory: &Inventory) -> 
         lacks_image: !inventory.images.contains_key(&model.image),
         present: present.map(|container| container.name().to_owned()).collect(),
         companions: companions.collect(),
+        stopped: record.stopped.clone(),
         one_shots: record.one_shots.clone(),
     })
 }

@@ -1,5 +1,7 @@
 //! What the other services of a project are to a release, and why.
 
+use std::collections::BTreeSet;
+
 #[derive(Clone, Copy)]
 pub(crate) struct Part {
     pub(crate) role: Role,
@@ -61,6 +63,8 @@ pub(crate) struct Companions {
     /// With their own sidecars.
     pub(crate) workers: Vec<String>,
     pub(crate) one_shots: Vec<String>,
+    /// Those of the workers whose new containers are only created.
+    pub(crate) stopped: BTreeSet<String>,
 }
 
 impl Companions {
@@ -75,6 +79,12 @@ impl Companions {
 
     /// Returns those that start after the service's dependencies.
     pub(crate) fn followers(&self) -> Vec<&str> {
-        self.sidecars.iter().chain(&self.workers).chain(&self.one_shots).map(String::as_str).collect()
+        let workers = self.started(&self.workers);
+        self.sidecars.iter().chain(workers).chain(&self.one_shots).map(String::as_str).collect()
+    }
+
+    /// Leaves out those that stay stopped.
+    pub(crate) fn started<'a>(&self, names: &'a [String]) -> impl Iterator<Item = &'a String> {
+        names.iter().filter(|name| !self.stopped.contains(*name))
     }
 }

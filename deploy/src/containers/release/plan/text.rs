@@ -175,7 +175,7 @@ fn reason(reason: Reason) -> &'static str {
         Reason::PublishesPort => "it publishes a port, whose requests cannot wait",
         Reason::NeededByOldVersion => "the old version needs it during the overlap",
         Reason::NeededAndDown => "it is needed and down, so it starts as it is",
-        Reason::Stopped => "it was stopped",
+        Reason::Stopped => "it is stopped, and stays so",
         Reason::NeverCreated => "it has no container",
         Reason::ChangedWithRelease => "the last release has changed it",
         Reason::NotInRelease => "the last release has not replaced it",

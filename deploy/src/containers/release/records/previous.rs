@@ -3,7 +3,7 @@
 //! The Compose file no longer describes them by then, so the record is the engine's own description. No stopped container is kept,
 //! because `docker compose start` would revive it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 use std::path::PathBuf;
 
@@ -46,6 +46,9 @@ pub(crate) struct Previous {
     /// The services that have changed with this one, each with its record if it has one. Since release 0.9.
     #[serde(default)]
     pub(crate) companions: BTreeMap<String, Option<Previous>>,
+    /// The companions that the release leaves stopped. Since release 0.14.
+    #[serde(default)]
+    pub(crate) stopped: BTreeSet<String>,
     /// The exited services that the release has started again. They do not go back. Since release 0.10.
     #[serde(default)]
     pub(crate) one_shots: Vec<String>,
@@ -69,6 +72,7 @@ impl Previous {
             has_own_files: false,
             was_crashing: false,
             companions: BTreeMap::new(),
+            stopped: BTreeSet::new(),
             one_shots: Vec::new(),
             jobs: BTreeMap::new(),
         }
