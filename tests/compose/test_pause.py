@@ -6,9 +6,9 @@ import signal
 
 import pytest
 from launcher import eventually
-from notes import MIGRATE, NAMED, ONE_SHOT, SERVE, alone, with_database, with_job
+from notes import COMPLETED, MIGRATE, NAMED, ONE_SHOT, SERVE, alone, with_database, with_job
 from parts import name_of, part, runs
-from stack import docker
+from stack import SERVERS, docker, service
 
 #: Each version fits the data to its own model, as Sequelize's `sync({alter: true})` does. v2 then lacks a variable.
 RENAMING = f"""cd /data
@@ -89,6 +89,44 @@ def test_a_rollback_restores_built_jobs_and_those_with_anonymous_volumes(start):
     notes.compose("stop", "--timeout=1")
     notes.compose("start")
     notes.expect("v1")
+
+
+@pytest.mark.parametrize(
+    ("build", "update_config", "code"),
+    [
+        ({"target": "job"}, {}, 75),
+        ({"dockerfile": "job.Dockerfile"}, {}, 75),
+        ({"target": "job"}, {"failure_action": "rollback"}, 76),
+        ({"target": "job"}, {"order": "start-first"}, 76),
+    ],
+    ids=["another stage", "another Dockerfile", "failure_action", "start-first"],
+)
+def test_a_failed_job_with_its_own_image_does_not_keep_the_old_version_from_starting(start, build, update_config, code):
+    def edit(name, job):
+        web = service("node", notes.namespace, command=SERVE, environment={"NAME": name})
+        del web["image"]
+        web |= {"build": {"target": "site"}, "depends_on": {"migrate": COMPLETED}}
+        web["deploy"] = {"update_config": update_config}
+        notes.write(web=web, migrate={"build": build, "command": "sh /job"})
+
+        stages = f"FROM {SERVERS} AS site\nLABEL build={name}\nFROM site AS job\nRUN echo {job} > /job"
+        for file in ["Dockerfile", "job.Dockerfile"]:
+            (notes.directory / file).write_text(stages)
+        notes.compose("build")
+
+    notes = start(alone(None), writes=False)
+    edit("v2", "true")
+    notes.compose("up", "-d")
+    notes.expect("v2")
+
+    edit("v3", "false")
+    notes.release("--now", code=code)
+    if code == 75:
+        notes.release("--rollback")
+
+    notes.compose("stop", "--timeout=1")
+    notes.compose("start")
+    notes.expect("v2")
 
 
 def test_the_release_after_a_pause_keeps_the_scale(start):

@@ -290,6 +290,8 @@ pub(super) struct Replaced {
     pub(super) stopped: BTreeSet<String>,
     #[serde(default)]
     pub(super) one_shots: Vec<String>,
+    #[serde(default)]
+    pub(super) jobs: BTreeMap<String, Fate>,
 }
 
 /// What has become of a companion's recorded containers.

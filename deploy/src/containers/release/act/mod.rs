@@ -60,8 +60,8 @@ pub(super) async fn prepare(
         // If a build has dropped it already, the way back makes a new image.
         let _ = tag(service, image, CURRENT).await;
         for name in &preparation.fetches {
-            if let Some(running) = seen.of_service(name).into_iter().find(Container::is_active) {
-                let _ = tag(&service.other(name), &running.image, CURRENT).await;
+            if let Some(old) = seen.of_service(name).first() {
+                let _ = tag(&service.other(name), &old.image, CURRENT).await;
             }
         }
     }

@@ -7,7 +7,6 @@ use crate::containers::container::Container;
 use crate::containers::release::plan::role::Role;
 use crate::containers::release::plan::{DATA_WARNING, Plan, Reaction};
 use crate::containers::release::project::definition::Order;
-use crate::containers::release::records::previous::Previous;
 use crate::driver::{self, Activity, Pause};
 use crate::process::terminal::warn;
 
@@ -90,18 +89,18 @@ pub(super) async fn prepare(attempt: &mut Attempt<'_>) {
     }
 }
 
-/// Undoes [`prepare`] for the jobs and one-shots, which `docker compose restart` would run on the old version's data.
-pub(super) async fn withdraw_unstarted_jobs(attempt: &Attempt<'_>, previous: &Previous) -> Result<()> {
-    if !attempt.has_retired_old {
-        return Ok(());
-    }
-
+/// Undoes [`prepare`] for the jobs and one-shots, and brings the recorded jobs back. Otherwise `docker compose start` would run those
+/// of the failed version.
+pub(super) async fn withdraw_jobs(attempt: &Attempt<'_>) -> Result<()> {
+    let previous = attempt.way_back.as_ref().map(|way_back| &way_back.previous);
     let mut jobs = attempt.service().containers_of_project().await?;
     jobs.retain(|job| {
-        let is_created = job.is_replica() && !job.has_started() && !job.is_in(&attempt.seen.containers);
-        is_created && runs_once(attempt.plan, job.service())
+        let is_recorded = previous.is_some_and(|previous| previous.jobs.contains_key(job.service()));
+        let is_created = !job.has_started() && !job.is_in(&attempt.seen.containers);
+        let may_go = is_recorded || (is_created && runs_once(attempt.plan, job.service()));
+        job.is_replica() && !job.is_active() && may_go
     });
-    dependencies::withdraw_jobs(attempt.service(), &jobs, Some(previous)).await
+    dependencies::withdraw_jobs(attempt.service(), &jobs, previous).await
 }
 
 /// They await the health of a service that may still become ready.

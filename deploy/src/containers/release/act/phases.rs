@@ -153,6 +153,7 @@ impl Backend for Attempt<'_> {
         if !way_back::take(self).await? && !self.new.is_empty() {
             warn(&format!("keeping {}, because no other container serves", names(&self.new)));
         } else if !self.is_rollback() {
+            pause::withdraw_jobs(self).await?;
             self.records.unfinished.set(None)?;
         }
         Ok(())

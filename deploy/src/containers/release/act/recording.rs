@@ -84,12 +84,13 @@ pub(super) async fn note_victory(attempt: &mut Attempt<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The companions have the version too.
+/// The companions and jobs have the version too.
 pub(super) async fn note_end(attempt: &mut Attempt<'_>) -> Result<()> {
     let service = attempt.service();
     attempt.records.unfinished.set(None)?;
 
-    let mut companions = service.containers_of_all(&attempt.plan.companions.lasting()).await?;
+    let others = Vec::from_iter(attempt.plan.created().filter(|name| *name != service.name).cloned());
+    let mut companions = service.containers_of_all(&others).await?;
     companions.dedup_by(|one, other| one.service() == other.service());
     for container in &companions {
         images::keep(&service.other(container.service()), container, images::CURRENT).await;
@@ -146,7 +147,8 @@ async fn describe_way_back(
                 return Ok(None);
             };
             for name in jobs {
-                let record = recorder.record_job(service, name, &containers[0], &previous).await?;
+                let record =
+                    recorder.record(&service.other(name), &seen.of_service(name), version.clone()).await;
                 previous.jobs.extend(record.map(|record| (name.clone(), record)));
             }
             let (findings, traffic) = match overtaken.filter(|overtaken| overtaken.findings.is_some()) {
@@ -231,19 +233,20 @@ impl Recorder<'_> {
         self.inspected.iter().filter(is_own).cloned().collect()
     }
 
-    /// Returns `None` after a warning.
+    /// Returns `None` without containers, or after a warning.
     async fn record(
         &mut self,
         service: &Service<'_>,
         containers: &[Container],
         version: ServiceVersion,
     ) -> Option<Previous> {
+        let first = containers.first()?;
         let replicas = self.descriptions(containers);
         // After an overlap, the old containers still exist when the release fails.
         let needs_own_files = self.order == Order::StopFirst && service.copied_file().is_some();
         let image = match replicas.is_empty() {
             true => Err(CommandError::NotFound("the engine no longer describes it".to_owned())),
-            false => self.image(service, &containers[0], needs_own_files).await,
+            false => self.image(service, first, needs_own_files).await,
         };
         let image = image.inspect_err(|error| {
             warn(&format!("there will be no way back to {}: {}", names(containers), error.describe().0));
@@ -270,33 +273,6 @@ impl Recorder<'_> {
             record.was_crashing = is_excused(companion, &record.containers()?, overtaken).await;
         }
         Ok(record)
-    }
-
-    /// A job with the service's code gets the image in the `record` of its `server`, because a build may have dropped its own. Returns
-    /// `None` if its image is known to differ: it may be that of a release that has failed.
-    async fn record_job(
-        &self,
-        service: &Service<'_>,
-        name: &str,
-        server: &Container,
-        record: &Previous,
-    ) -> Result<Option<Previous>> {
-        let containers = self.seen.of_service(name);
-        let replicas = self.descriptions(&containers);
-        if replicas.is_empty() || service.other(name).copied_file().is_some() {
-            return Ok(None);
-        }
-
-        let mut image = containers[0].image.clone();
-        if service.project.share_code(name, service.name) {
-            // Compose builds an image for each service.
-            let images = service.host.images(&[image, server.image.clone()].into()).await?;
-            if matches!(&images[..], [one, other] if one.root_fs.layers != other.root_fs.layers) {
-                return Ok(None);
-            }
-            image = record.model()?.image;
-        }
-        Ok(Some(Previous::new(replicas, &image, record.version.clone())))
     }
 
     /// Returns the id of an image from which the container can be created again.

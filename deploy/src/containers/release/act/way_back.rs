@@ -6,7 +6,7 @@ use super::attempt::{Attempt, Progress};
 use super::judging::readiness::Startup;
 use super::judging::visitors::Visitors;
 use super::traffic::drain;
-use super::{companions, hooks, neighbors, pause};
+use super::{companions, hooks, neighbors};
 use crate::containers::container::Container;
 use crate::containers::release::docker::service::names;
 use crate::containers::release::project::definition::Order;
@@ -34,10 +34,7 @@ pub(super) async fn stop_new(attempt: &mut Attempt<'_>) -> Result<()> {
 pub(super) async fn take(attempt: &mut Attempt<'_>) -> Result<bool> {
     match (attempt.plan.change.order, attempt.way_back.clone()) {
         (Order::StartFirst, _) => remove_canary(attempt).await,
-        (Order::StopFirst, Some(way_back)) => {
-            restore(attempt, &way_back.previous).await?;
-            pause::withdraw_unstarted_jobs(attempt, &way_back.previous).await.map(|()| true)
-        }
+        (Order::StopFirst, Some(way_back)) => restore(attempt, &way_back.previous).await.map(|()| true),
         (Order::StopFirst, None) => resume_remaining(attempt).await,
     }
 }

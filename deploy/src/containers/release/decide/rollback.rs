@@ -96,6 +96,7 @@ fn find_unrecorded(situation: &Situation<'_>, versions: &BTreeSet<&ServiceVersio
         companions: BTreeMap::new(),
         stopped: BTreeSet::new(),
         one_shots: Vec::new(),
+        jobs: BTreeMap::new(),
     })
 }
 
@@ -146,7 +147,7 @@ fn plan(situation: &Situation<'_>, target: &Replaced, origin: Origin) -> Result<
     let mut plan = Plan {
         dependants: scope.dependants(situation, order),
         preparation: Preparation { leftovers: situation.leftovers(), ..Preparation::default() },
-        steps: steps::of_rollback(situation, &scope, &change),
+        steps: steps::of_rollback(situation, &scope, &change, target),
         options: Options::ROLLBACK,
         judges: false,
         reaction: Reaction::Return,

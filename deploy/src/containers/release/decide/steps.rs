@@ -6,7 +6,7 @@ use crate::containers::release::plan::Change;
 use crate::containers::release::plan::role::{Companions, Part, Reason};
 use crate::containers::release::plan::step::{Action, JOB_RESTARTS_MAX, Need, Step, Steps, launched};
 use crate::containers::release::project::definition::Order;
-use crate::containers::release::snapshot::{Instance, Kind, names};
+use crate::containers::release::snapshot::{Fate, Instance, Kind, Replaced, names};
 
 pub(super) fn of_release(
     situation: &Situation<'_>,
@@ -47,7 +47,12 @@ pub(super) fn of_release(
     schedule.finish()
 }
 
-pub(super) fn of_rollback(situation: &Situation<'_>, scope: &Scope, change: &Change) -> Steps {
+pub(super) fn of_rollback(
+    situation: &Situation<'_>,
+    scope: &Scope,
+    change: &Change,
+    target: &Replaced,
+) -> Steps {
     let mut schedule = Schedule::new(situation, scope, change);
     schedule.set_up();
     match change.order {
@@ -64,7 +69,7 @@ pub(super) fn of_rollback(situation: &Situation<'_>, scope: &Scope, change: &Cha
     }
     if !change.is_idle() {
         schedule.steps.setup.push(Step::CountVisitors);
-        schedule.steps.clean_up.push(Step::RemoveJobs(ended_jobs(situation, scope)));
+        schedule.steps.clean_up.push(Step::RemoveJobs(ended_jobs(situation, scope, target)));
         schedule.steps.clean_up.push(Step::WatchVisitors);
     }
     schedule.finish()
@@ -74,15 +79,20 @@ fn create_beside(change: &Change) -> Step {
     Step::CreateBeside(change.replicas.saturating_sub(change.new.len()))
 }
 
-/// Returns the containers of the jobs and one-shots that have the undone version's code, except those that lend volumes.
-fn ended_jobs(Situation { project, snapshot, service, .. }: &Situation<'_>, scope: &Scope) -> Vec<String> {
+/// Returns the containers of the jobs and one-shots that the record can replace. Also returns the others that have the
+/// undone version's code, unless they lend volumes.
+fn ended_jobs(
+    Situation { project, snapshot, service, .. }: &Situation<'_>,
+    scope: &Scope,
+    target: &Replaced,
+) -> Vec<String> {
     let has_run = |(name, part): &(&String, &Part)| {
         let is_launched =
             scope.needs.iter().any(|need| need.name == **name) && project.definition(name).restarts_never();
         let is_lender = project.services.values().any(|other| other.borrows_volumes_of(name));
-        (part.reason == Reason::RanWithRelease || is_launched)
-            && project.share_code(name, service)
-            && !is_lender
+        let may_go = project.share_code(name, service) && !is_lender;
+        target.jobs.get(*name) == Some(&Fate::Replaced)
+            || (may_go && (part.reason == Reason::RanWithRelease || is_launched))
     };
     // The rollback waits for a job, but not for a one-shot.
     let is_job =

@@ -34,6 +34,10 @@ fn replaced(service: &Service<'_>, record: &Previous, inventory: &Inventory) -> 
         .companions
         .iter()
         .map(|(name, own)| (name.clone(), fate(&service.other(name), own.as_ref(), inventory)));
+    let jobs = record
+        .jobs
+        .iter()
+        .map(|(name, own)| (name.clone(), fate(&service.other(name), Some(own), inventory)));
     Ok(Replaced {
         version: record.version.clone(),
         replaced_by: record.replaced_by.clone(),
@@ -45,6 +49,7 @@ fn replaced(service: &Service<'_>, record: &Previous, inventory: &Inventory) -> 
         companions: companions.collect(),
         stopped: record.stopped.clone(),
         one_shots: record.one_shots.clone(),
+        jobs: jobs.collect(),
     })
 }
 

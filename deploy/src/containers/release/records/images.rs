@@ -47,7 +47,7 @@ pub(crate) async fn save(
 ) -> Result<String> {
     let host = service.host;
     say(&format!(
-        "saving the files of {} as an image, to be able to go back. This can take minutes, in which it keeps running",
+        "saving the files of {} as an image, to be able to go back. This can take minutes, in which the old version keeps running",
         container.name()
     ));
     let changes = host.docker(&["diff", container.id()]).await.unwrap_or_default();

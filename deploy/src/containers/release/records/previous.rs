@@ -82,14 +82,15 @@ impl Previous {
         decode(&self.inspected.to_string())
     }
 
-    /// Returns this record of a service, and those of its companions, each with the name of its service.
+    /// Returns this record of a service, and those of its companions and jobs, each with the name of its service.
     pub(crate) fn with_companions<'a>(
         &'a self,
         service: &'a str,
     ) -> impl Iterator<Item = (&'a str, &'a Self)> {
         let companions =
             self.companions.iter().filter_map(|(name, record)| Some((name.as_str(), record.as_ref()?)));
-        iter::once((service, self)).chain(companions)
+        let jobs = self.jobs.iter().map(|(name, record)| (name.as_str(), record));
+        iter::once((service, self)).chain(companions).chain(jobs)
     }
 
     /// Returns the containers as they were.
