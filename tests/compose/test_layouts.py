@@ -83,6 +83,28 @@ def test_the_build_of_an_image_that_two_jobs_share_reaches_both(start):
         assert f"CODE={name}" in notes.inspect("json .Config.Env", "second")
 
 
+@pytest.mark.parametrize("policy", ["build", "missing"])
+def test_a_job_whose_image_is_built_on_that_of_the_service_is_released(start, policy):
+    def build_on_site(services):
+        for fields in services.values():
+            del fields["image"]
+        services["web"] |= {"build": ".", "pull_policy": policy}
+        on_site = {"dockerfile_inline": "FROM site", "additional_contexts": {"site": "service:web"}}
+        for name in ["migrate", "worker"]:
+            services[name] |= {"build": on_site, "pull_policy": "build"}
+
+    notes = start(with_job(alone()))
+    for name in ["v2", "v3"]:
+        notes.edit(name)
+        (notes.directory / "Dockerfile").write_text(f"FROM {SERVERS}\nENV CODE={name}")
+        edit_services(notes, build_on_site)
+        notes.release("--now")
+        assert all(f"CODE={name}" in notes.inspect("json .Config.Env", own) for own in ["web", "migrate"])
+
+    notes.release("--rollback")
+    assert all("CODE=v2" in notes.inspect("json .Config.Env", own) for own in ["web", "migrate"])
+
+
 def test_a_worker_whose_pull_fails_is_built_and_its_old_image_is_kept(start):
     def pull_worker(services):
         services["worker"] |= {"image": f"localhost:1/{notes.directory.name}", "pull_policy": "always"}

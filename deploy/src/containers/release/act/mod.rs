@@ -83,6 +83,14 @@ pub(super) async fn prepare(
             _ => {}
         }
     }
+
+    // Compose also builds the images on which those are built, which may include the service's.
+    if !preparation.fetches.is_empty() {
+        let images = service.host.images(&[service.project.image_of(service.name)].into()).await?;
+        if images.first().map(|image| &image.id) != taken.as_ref().map(|sample| &sample.image) {
+            taken = Some(sample::take(service, &seen.containers).await?);
+        }
+    }
     Ok(taken)
 }
 

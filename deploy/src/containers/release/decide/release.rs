@@ -210,9 +210,6 @@ fn withdrawal(plan: Plan) -> Plan {
 fn preparation(situation: &Situation<'_>, scope: &Scope) -> Preparation {
     let Situation { snapshot, project, service, existing, unfinished, .. } = situation;
     let needs_sample = snapshot.sample.lacks.is_some();
-    let may_move_tag =
-        needs_sample || scope.created().any(|name| project.definition(name).fetches_image(true));
-    let serving = existing.first().filter(|_| may_move_tag && unfinished.is_none());
 
     let mut fetched = BTreeSet::from([project.image_of(service)]);
     let undeclared = scope.parts.iter().filter(|(_, part)| part.role == Role::Undeclared && part.changes);
@@ -230,6 +227,9 @@ fn preparation(situation: &Situation<'_>, scope: &Scope) -> Preparation {
     let optional = needs.clone().filter(|need| !need.dependency.is_required()).map(|need| need.name.clone());
     fetches.extend(needs.map(|need| need.name.clone()));
     fetches.retain(|name| fetched.insert(project.image_of(name)));
+
+    let may_move_tag = needs_sample || !fetches.is_empty();
+    let serving = existing.first().filter(|_| may_move_tag && unfinished.is_none());
 
     // The service may only use the image that another one builds.
     let mut makers = scope.created().filter(|name| {
