@@ -52,7 +52,7 @@ def test_an_edit_during_the_migration_reaches_no_container(start, fields):
 def test_broken_files_do_not_disturb_a_release_and_a_plain_up_keeps_its_containers(start):
     def layout(web):
         web["environment"]["PRICE"] = "$$5 'or' \"so\"\\n"
-        limits = {"mem_limit": "512m", "memswap_limit": -1, "ulimits": {"core": 0}}
+        limits = {"mem_limit": "512m", "memswap_limit": -1, "ulimits": {"core": 1}}
         services = with_job(alone(secrets=["key"], **limits))(web)
         services["web"]["depends_on"]["debug"] = {"condition": "service_started", "required": False}
         return services | {"debug": part(web, profiles=["debug"])}

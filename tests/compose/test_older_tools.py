@@ -7,7 +7,7 @@ from contextlib import closing, contextmanager
 
 import pytest
 from launcher import ROOT
-from notes import DATABASE, NAMED, Notes, alone, with_database, with_job
+from notes import CODE, DATABASE, NAMED, Notes, alone, with_database, with_job
 from parts import await_exit, name_of, part, start_and_migrate, with_init, write_built_project
 from stack import PREFIX, docker, run
 
@@ -143,6 +143,43 @@ def test_a_release_with_guessed_roles_is_rolled_back_without_a_declaration(kenge
 
     notes.release("--rollback")
     assert [name_of(notes, service) for service in ["web", "worker"]] == ["v1", "v1"]
+
+
+@pytest.mark.parametrize(
+    ("compose", "name", "fields"),
+    [
+        ("current_compose", "assistant", {"models": ["llm"]}),
+        ("compose_2_38", "assistant", {"models": ["llm"]}),
+        ("old_compose", "db", {"mem_swappiness": 10}),
+        ("old_compose", "web", {"mem_swappiness": 10, "mem_limit": "512m", "memswap_limit": -1}),
+        ("current_compose", "web", {"ulimits": {"core": 0}}),
+    ],
+    ids=["models", "models in 2.38", "mem_swappiness", "memswap_limit", "ulimits"],
+)
+def test_a_value_that_compose_cannot_read_back_prevents_no_release(start, request, compose, name, fields):
+    def layout(web, mount=None):
+        services = with_job(with_database())(web)
+        services["web"]["volumes"] = [CODE, *filter(None, [mount])]
+        return services | {name: services.get(name, DATABASE) | fields}
+
+    request.getfixturevalue(compose)
+    notes = start(with_job(with_database()))
+    notes.layout = layout
+    if "models" in fields:
+        notes.sections["models"] = {"llm": {"model": "ai/none"}}
+    notes.edit("v2")
+    assert "do not edit them" in notes.release("--now")
+    assert (notes.read("schema"), name_of(notes, "worker")) == (["v1", "v2"], "v2")
+    if "ulimits" in fields:
+        assert notes.compose("exec", "-T", "web", "sh", "-c", "ulimit -Hc") == "0"
+
+    notes.release("--rollback")
+    assert (notes.kenger.request(notes.namespace), name_of(notes, "worker")) == ((200, "v1"), "v1")
+
+    notes.sections["volumes"]["broken"] = {"driver_opts": {"type": "none", "o": "bind", "device": "/no/such/folder"}}
+    notes.layout = lambda web: layout(web, "broken:/broken")
+    notes.edit("v3")
+    assert "a volume cannot be mounted, so nothing was changed" in notes.release("--now", code=76)
 
 
 def test_a_dry_run_of_compose_2_38_builds_nothing(start, compose_2_38):

@@ -26,7 +26,9 @@ pub(super) async fn keep_planned(attempt: &Attempt<'_>) {
 /// Precedes the creation of a service's containers. If its tag has moved, Compose gets another name for the planned image.
 pub(super) async fn pin(attempt: &mut Attempt<'_>, name: &str) -> Result<()> {
     let service = attempt.service();
-    let Some(planned) = attempt.seen.snapshot.image_id_of(name) else { return Ok(()) };
+    let Some(planned) = attempt.seen.snapshot.image_id_of(name).filter(|_| service.model.is_frozen) else {
+        return Ok(());
+    };
     let image = service.project.image_of(name);
     if service.host.images(&[image.clone()].into()).await?.iter().any(|present| present.id == *planned) {
         return Ok(());
@@ -45,7 +47,7 @@ pub(super) async fn pin(attempt: &mut Attempt<'_>, name: &str) -> Result<()> {
             "{image} has changed since the plan, which continues; to release it, run this command again"
         ));
     }
-    service.model.set(service.host, name, json!({"image": alias})).await
+    service.model.set(service.host, name, json!({"image": alias})).await.map(drop)
 }
 
 /// The tag of [`keep_planned`] remains.

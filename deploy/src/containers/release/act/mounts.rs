@@ -34,8 +34,9 @@ pub(super) async fn test(attempt: &Attempt<'_>) -> Result<()> {
         "network_mode": "none",
         "volumes": mounts,
     });
-    service.model.set(service.host, SERVICE, definition).await?;
-    sample::try_mounts(&service.other(SERVICE), &attempt.seen.containers).await.map_err(|error| {
+    let mut throwaway = service.other(SERVICE);
+    throwaway.model = service.model.set(service.host, SERVICE, definition).await?;
+    sample::try_mounts(&throwaway, &attempt.seen.containers).await.map_err(|error| {
         CommandError::RolloutFailed(format!(
             "a volume cannot be mounted, so nothing was changed: {}",
             error.describe().0

@@ -2,6 +2,7 @@
 //! on its standard input. So an edit, as by the next `git pull`, has no effect on a release that has begun.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
@@ -15,8 +16,8 @@ use crate::process::terminal::warn;
 use crate::{CommandError, Result};
 
 const CONFIG: [&str; 2] = ["config", "--format=json"];
-/// That of the services which only keep their names known.
-const UNREAD_PROFILE: &str = "kenger-unread";
+/// Fails for a value that Compose prints in a form that it cannot read. Each of its releases has other ones.
+const CHECK: &[&str] = &["compose", "--file=-", "--env-file=/dev/null", "--profile=*", "config", "--quiet"];
 
 /// What has been read so far.
 pub(crate) struct Draft<'a> {
@@ -107,34 +108,50 @@ impl<'a> Draft<'a> {
         // Otherwise their containers would be orphans, and an optional dependency on one an error.
         let optional = project.services.values().flat_map(|definition| definition.depends_on.keys());
         for name in unread.iter().chain(optional).filter(|name| !project.services.contains_key(*name)) {
-            config["services"][name] = json!({"image": "none", "profiles": [UNREAD_PROFILE]});
+            config["services"][name] = unread_service();
         }
 
         let environment = Environment::read(host, flags, &config).await?;
         let profiles =
             BTreeSet::from_iter(project.services.values().flat_map(|definition| &definition.profiles));
-        let mut flags = vec![
+        let profiles = Vec::from_iter(profiles.into_iter().map(|profile| format!("--profile={profile}")));
+        let piped = vec![
+            "compose".to_owned(),
             "--file=-".to_owned(),
             format!("--project-name={}", project.name),
             format!("--project-directory={}", environment.directory),
         ];
-        flags.extend(profiles.into_iter().map(|profile| format!("--profile={profile}")));
 
-        environment.freeze(host, &mut config).await?;
-        config["services"]
-            .as_object_mut()
-            .into_iter()
-            .flat_map(|all| all.values_mut())
-            .for_each(make_loadable);
         host.set_input(&config).await?;
-        Ok((Model { config: Mutex::new(config), flags, unread }, project))
+        let is_frozen = host.docker_quietly(CHECK).await.is_ok();
+        let mut command = piped.clone();
+        if is_frozen {
+            environment.freeze(host, &mut config).await?;
+            host.set_input(&config).await?;
+        } else {
+            warn(
+                "Compose rejects its own copy of the project, so this command uses your files; do not edit them or build until it has ended",
+            );
+            command = flags.command(&[]).into_iter().map(str::to_owned).collect();
+            for name in keys(&config["services"]) {
+                config["services"][name] = unread_service();
+            }
+        }
+        command.extend(profiles);
+        Ok((Model { config: Arc::new(Mutex::new(config)), command, piped, is_frozen, unread }, project))
     }
 }
 
 /// It has secrets, so it is neither printed nor stored.
+#[derive(Clone)]
 pub(crate) struct Model {
-    config: Mutex<Value>,
-    flags: Vec<String>,
+    config: Arc<Mutex<Value>>,
+    /// The first arguments of `docker`.
+    command: Vec<String>,
+    /// Those with which Compose reads `config`.
+    piped: Vec<String>,
+    /// If not, commands read the user's files, and `config` has only the names of the services.
+    pub(crate) is_frozen: bool,
     /// The file's other services, which only a profile enables.
     pub(crate) unread: Vec<String>,
 }
@@ -142,66 +159,25 @@ pub(crate) struct Model {
 impl Model {
     /// Returns the arguments of `docker` for a command of Compose.
     pub(crate) fn command<'a>(&'a self, arguments: &[&'a str]) -> Vec<&'a str> {
-        let flags = self.flags.iter().map(String::as_str);
-        ["compose"].into_iter().chain(flags).chain(arguments.iter().copied()).collect()
+        self.command.iter().map(String::as_str).chain(arguments.iter().copied()).collect()
     }
 
-    /// Sets a field of a service for all later commands.
-    pub(crate) async fn set(&self, host: &Host, service: &str, fields: Value) -> Result<()> {
+    /// Sets fields of a service. Returns a model that has them even if this one is not frozen.
+    pub(crate) async fn set(&self, host: &Host, service: &str, fields: Value) -> Result<Self> {
         let mut config = self.config.lock().await;
         for name in keys(&fields) {
             config["services"][service][&name] = fields[&name].clone();
         }
-        host.set_input(&config).await
+        host.set_input(&config).await?;
+        Ok(Self { command: self.piped.clone(), ..self.clone() })
     }
+}
+
+/// Returns a service that only keeps its name known.
+fn unread_service() -> Value {
+    json!({"image": "none", "profiles": ["kenger-unread"]})
 }
 
 fn keys(object: &Value) -> Vec<String> {
     object.as_object().into_iter().flat_map(|fields| fields.keys().cloned()).collect()
-}
-
-/// Rewrites the values that Compose prints in a form that it rejects.
-fn make_loadable(service: &mut Value) {
-    if service["memswap_limit"] == "-1" {
-        service["memswap_limit"] = json!(-1);
-    }
-
-    for path in ["/ulimits", "/build/ulimits"] {
-        let limits = service.pointer_mut(path).and_then(Value::as_object_mut).into_iter().flatten();
-        for limit in limits.filter_map(|(_, limit)| limit.as_object_mut()) {
-            limit.entry("soft").or_insert(json!(0));
-            limit.entry("hard").or_insert(json!(0));
-        }
-    }
-
-    let settings = service.get_mut("blkio_config").and_then(Value::as_object_mut).into_iter().flatten();
-    let devices = settings.filter_map(|(_, devices)| devices.as_array_mut()).flatten();
-    for device in devices.filter_map(Value::as_object_mut) {
-        *device = device.iter().map(|(key, value)| (key.to_lowercase(), value.clone())).collect();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_compose_prints_becomes_what_it_reads() {
-        let mut service = json!({
-            "memswap_limit": "-1",
-            "ulimits": {"core": {}, "nofile": {"hard": 9}, "nproc": 5},
-            "blkio_config": {"weight": 3, "device_read_bps": [{"Path": "/dev/sda", "Rate": "1024"}]},
-        });
-        make_loadable(&mut service);
-        let expected = json!({
-            "memswap_limit": -1,
-            "ulimits": {"core": {"soft": 0, "hard": 0}, "nofile": {"soft": 0, "hard": 9}, "nproc": 5},
-            "blkio_config": {"weight": 3, "device_read_bps": [{"path": "/dev/sda", "rate": "1024"}]},
-        });
-        assert_eq!(service, expected);
-
-        let mut plain = json!({"image": "app"});
-        make_loadable(&mut plain);
-        assert_eq!(plain, json!({"image": "app"}));
-    }
 }

@@ -1,7 +1,6 @@
 //! The containers of one Compose service, and the commands that change them. None of these removes a volume.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use kenger_types::ServiceVersion;
 
@@ -30,7 +29,7 @@ pub(crate) struct Service<'a> {
     pub(crate) host: &'a Host,
     /// For the commands that the operator is advised to run.
     pub(crate) flags: &'a ComposeFlags,
-    pub(crate) model: Arc<Model>,
+    pub(crate) model: Model,
     /// With the services that `docker compose up` would start, and those of other profiles that run or are stopped workers.
     pub(crate) project: Project,
     pub(crate) name: &'a str,
@@ -64,7 +63,7 @@ impl<'a> Service<'a> {
         let (model, project) = draft.resolve().await?;
         let is_old_compose = is_old_compose(&host.docker(&["compose", "version", "--short"]).await?);
         let definition = project.definition(name);
-        Ok(Self { host, flags, model: Arc::new(model), project, name, definition, is_old_compose })
+        Ok(Self { host, flags, model, project, name, definition, is_old_compose })
     }
 
     /// Returns another service of the project.
