@@ -66,12 +66,9 @@ pub(super) async fn prepare(
         }
     }
 
-    if let Some(maker) = &preparation.maker {
-        fetch(service, maker).await?;
-    }
     let mut taken = seen.sample.clone();
     if preparation.needs_sample {
-        if seen.snapshot.image_id_of(service.name).is_none() && preparation.maker.is_none() {
+        if seen.snapshot.image_id_of(service.name).is_none() {
             announce_fetch(service, service.name);
         }
         taken = Some(sample::take(service, &seen.containers).await?);
@@ -84,10 +81,10 @@ pub(super) async fn prepare(
         }
     }
 
-    // Compose also builds the images on which those are built, which may include the service's.
+    // Those may have the service's image, or be built on it, in which case Compose has built it too.
     if !preparation.fetches.is_empty() {
         let images = service.host.images(&[service.project.image_of(service.name)].into()).await?;
-        if images.first().map(|image| &image.id) != taken.as_ref().map(|sample| &sample.image) {
+        if taken.as_ref().is_none_or(|sample| images.iter().all(|image| image.id != sample.image)) {
             taken = Some(sample::take(service, &seen.containers).await?);
         }
     }

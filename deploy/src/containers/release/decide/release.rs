@@ -209,8 +209,6 @@ fn withdrawal(plan: Plan) -> Plan {
 
 fn preparation(situation: &Situation<'_>, scope: &Scope) -> Preparation {
     let Situation { snapshot, project, service, existing, unfinished, .. } = situation;
-    let needs_sample = snapshot.sample.lacks.is_some();
-
     let mut fetched = BTreeSet::from([project.image_of(service)]);
     let undeclared = scope.parts.iter().filter(|(_, part)| part.role == Role::Undeclared && part.changes);
     let mut fetches = [scope.companions.lasting(), scope.companions.one_shots.clone()].concat();
@@ -228,18 +226,18 @@ fn preparation(situation: &Situation<'_>, scope: &Scope) -> Preparation {
     fetches.extend(needs.map(|need| need.name.clone()));
     fetches.retain(|name| fetched.insert(project.image_of(name)));
 
-    let may_move_tag = needs_sample || !fetches.is_empty();
-    let serving = existing.first().filter(|_| may_move_tag && unfinished.is_none());
-
     // The service may only use the image that another one builds.
-    let mut makers = scope.created().filter(|name| {
-        project.image_of(name) == project.image_of(service) && project.definition(name).fetches_image(true)
-    });
     let leaves_it_to_others =
         snapshot.image_id_of(service).is_none() && !situation.definition.fetches_image(true);
+    let maker = scope.created().filter(|_| leaves_it_to_others).find(|name| {
+        project.image_of(name) == project.image_of(service) && project.definition(name).fetches_image(true)
+    });
+    fetches.splice(..0, maker.cloned());
+
+    let needs_sample = snapshot.sample.lacks.is_some() && maker.is_none();
+    let serving = existing.first().filter(|_| (needs_sample || !fetches.is_empty()) && unfinished.is_none());
     Preparation {
         leftovers: situation.leftovers(),
-        maker: makers.next().filter(|_| leaves_it_to_others).cloned(),
         endangered_image: serving.map(|container| container.template.image.clone()),
         needs_sample,
         fetches,

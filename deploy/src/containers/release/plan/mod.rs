@@ -142,8 +142,7 @@ pub(super) struct Preparation {
     pub(super) leftovers: Vec<String>,
     /// The id of the running version's image, which a pull or a build may be about to drop.
     pub(super) endangered_image: Option<String>,
-    /// The other service whose `pull_policy` renews the image of the released one.
-    pub(super) maker: Option<String>,
+    /// The first sample gets what the service lacks. False if one of the `fetches` gets its image.
     pub(super) needs_sample: bool,
     /// The other services whose images are missing, or are renewed by their `pull_policy`.
     pub(super) fetches: Vec<String>,
