@@ -52,21 +52,15 @@ impl<'a> Draft<'a> {
         self.config["name"].as_str().unwrap_or_default()
     }
 
-    /// Also reads these services, as far as the file has them and they are wanted.
-    pub(crate) async fn include(
-        &mut self,
-        services: impl Iterator<Item = &str>,
-        is_wanted: fn(&Definition) -> bool,
-    ) {
-        for service in BTreeSet::from_iter(services) {
-            let added = self.add(service, is_wanted).await.unwrap_or_default();
-            let has_profile = |name: &String| self.config["services"][name]["profiles"].is_array();
-            self.inactive.extend(added.into_iter().filter(has_profile));
-        }
+    /// Also reads this service, if the file has it and it is wanted.
+    pub(crate) async fn include(&mut self, service: &str, is_wanted: impl Fn(&Definition) -> bool) {
+        let added = self.add(service, is_wanted).await.unwrap_or_default();
+        let has_profile = |name: &String| self.config["services"][name]["profiles"].is_array();
+        self.inactive.extend(added.into_iter().filter(has_profile));
     }
 
     /// Returns the new services. Naming one enables its profile, and Compose then prints only what that one needs.
-    async fn add(&mut self, service: &str, is_wanted: fn(&Definition) -> bool) -> Result<Vec<String>> {
+    async fn add(&mut self, service: &str, is_wanted: impl Fn(&Definition) -> bool) -> Result<Vec<String>> {
         if self.config["services"][service].is_object() {
             return Ok(Vec::new());
         }

@@ -51,14 +51,13 @@ impl<'a> Service<'a> {
         let format = r#"--format={{.State}} {{.Label "com.docker.compose.service"}}"#;
         let all =
             host.docker(&["ps", "--all", "--filter", &filters[0], "--filter", &filters[1], format]).await?;
-        let (down, up): (BTreeSet<_>, BTreeSet<_>) = (all.lines().filter_map(|line| line.split_once(' ')))
-            .partition(|(state, _)| ["created", "exited"].contains(state));
-
-        let unfinished = unfinished(draft.project_name())?;
-        draft
-            .include(up.iter().map(|(_, name)| *name).chain(unfinished.iter().map(String::as_str)), |_| true)
-            .await;
-        draft.include(down.iter().map(|(_, name)| *name), Definition::restarts_always).await;
+        for (state, service) in BTreeSet::from_iter(all.lines().filter_map(|line| line.split_once(' '))) {
+            let is_down = matches!(state, "created" | "exited");
+            draft.include(service, |definition| !is_down || definition.restarts_always()).await;
+        }
+        for service in unfinished(draft.project_name())? {
+            draft.include(&service, |_| true).await;
+        }
 
         let (model, project) = draft.resolve().await?;
         let is_old_compose = is_old_compose(&host.docker(&["compose", "version", "--short"]).await?);
