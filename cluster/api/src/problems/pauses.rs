@@ -53,7 +53,7 @@ pub(super) fn problems(state: &State, now: Timestamp) -> impl Iterator<Item = Pr
             pauses.filter(|pause| pause.due <= now).min_by_key(|pause| pause.due)?;
 
         let mut cause = match &deployment.cause {
-            PauseCause::Failure(error) => reason::deployment_failed(error),
+            PauseCause::Failure(error) => reason::verbatim(error),
             _ => reason::deployment_unfinished(),
         };
         if let Some(machine) = machine {

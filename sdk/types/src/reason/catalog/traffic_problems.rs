@@ -140,7 +140,6 @@ reasons! {
     deployment_paused(ns: Text, version: Text, cause: Reason)
         "the deployment of {ns} {version} is paused: {cause}",
         "{ns} {version} 的部署已暂停：{cause}";
-    deployment_failed(error: Text) "{error}", "{error}";
     deployment_unfinished()
         "the old version is stopped, and the command was cut off or takes longer than expected",
         "旧版本已停止，而部署命令被中断或耗时超出预期";
