@@ -23,9 +23,11 @@ pub(super) struct EnvFiles {
     /// A later one overrides an earlier one.
     sources: Vec<Source>,
     origins: BTreeMap<String, Origin>,
-    /// The files of release 0.13 or earlier, which may include those of `app set`. The next deployment converts them.
+    /// The files of release 0.13 or earlier, which may include those of `app set`. The next deployment that names any converts them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     earlier: Vec<EarlierFile>,
+    /// A deployment has said that it does not read the earlier files.
+    has_warned: bool,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -201,7 +203,7 @@ impl EnvFiles {
         Ok(reading)
     }
 
-    /// Keeps those of an earlier release's files that are `named`. Returns a warning if that forgets one.
+    /// Keeps those of an earlier release's files that are `named`. Returns a warning if another one is no longer read.
     fn narrow_earlier(&mut self, named: &[Source]) -> Option<String> {
         let is_named = |source: &Source| match &source.path {
             Some(path) => named.iter().any(|named| named.is_same_file(path)),
@@ -210,9 +212,12 @@ impl EnvFiles {
         let forgotten = self.earlier.iter().map(EarlierFile::source).filter(|source| !is_named(source));
         let forgotten =
             Vec::from_iter(forgotten.filter_map(|it| Some(it.existing_file()?.display().to_string())));
-        self.adopt_earlier(is_named);
+        // Until then, their digests are needed to tell which lines have changed.
+        if !named.is_empty() {
+            self.adopt_earlier(is_named);
+        }
 
-        (!forgotten.is_empty()).then(|| {
+        (!forgotten.is_empty() && !mem::replace(&mut self.has_warned, true)).then(|| {
             format!(
                 "the application had several files of variables, and now reads only those that a deployment names with \
                  --env-file. Variables keep their values, but later edits of {} have no effect",
@@ -280,7 +285,7 @@ impl EnvFiles {
         }
     }
 
-    /// Finds the lines that have changed or were deleted, and remembers the present ones.
+    /// Finds the lines that have changed or were deleted, and remembers the current ones.
     fn compare(&mut self, inputs: Vec<Input>, reading: &mut Reading) {
         let is_read = |source: usize| inputs.iter().any(|input| input.source == Some(source));
         let mut latest = BTreeMap::new();

@@ -227,6 +227,7 @@ fn of_several_files_of_release_0_13_only_the_named_ones_are_read() {
     for (steps, expected) in [
         ("a: KEY=2; deploy; deploy", "KEY=shop MODE=1"),
         ("deploy --env-file @/a; deploy", "KEY=shop MODE=1"),
+        ("deploy; deploy --env-file @/a", "KEY=shop MODE=1"),
         ("a: KEY=2; deploy --env-file @/a", "KEY=2"),
         ("set -e MODE=own; a: KEY=1; deploy --env-file @/a", "KEY=shop MODE=own"),
     ] {
