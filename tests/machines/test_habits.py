@@ -218,9 +218,9 @@ def test_each_failure_gets_only_its_own_remedy(machine):
 def test_variables_come_from_what_the_command_names(machine):
     machine.write("/srv/staging.env", "DB=staging\nDEBUG=1\n")
     machine.write("/srv/prod.env", "DB=prod\n")
-    machine.write("/root/scratch.env", "KEY=shop\n")
+    machine.write("/srv/scratch.env", "KEY=shop\n")
     deploy(machine, "v1", f"--env-file /srv/staging.env {COMMAND}")
-    machine.sh("kenger app set shop --env-file /root/scratch.env --now; echo PASSWORD=blog > /root/scratch.env")
+    machine.sh("kenger app set shop --env-file /srv/scratch.env --now; echo PASSWORD=blog > /srv/scratch.env")
 
     rejection = deploy(machine, "v2", "--now --env-file /srv/prod.env", code=64)
     assert "add --env-file /srv/staging.env; to remove them, add --unset DEBUG" in rejection

@@ -90,8 +90,8 @@ def test_a_version_that_exits_is_restarted(shop: Machine) -> None:
     assert (status(shop, "rollback to"), starts_of(shop, "v2")) == ("v2", 1)
 
     # The same version can be corrected in place.
-    deploy(shop, "v4", mode="crashes", code=75)
-    assert "to deploy it anew" in deploy(shop, "v4")
+    deploy(shop, "v4", NEEDS_KEY, code=75)
+    assert "which has not started" in deploy(shop, "v4", "-e KEY=1")
     assert (shop.lab.get(shop), pauses(shop)) == ("v4", "")
 
 
@@ -127,6 +127,37 @@ def test_an_application_without_a_port_stops_first(machine: Machine) -> None:
     assert not pauses(machine)
 
 
+def test_a_pause_ends_when_a_worker_recovers(machine: Machine) -> None:
+    machine.sh(f"kengerctl route delete {HOST}")
+    deploy(machine, "v1", "--worker 'bot=sleep infinity'")
+    deploy(machine, "v2", f"--worker 'bot=test -e {STATE}/queue && exec sleep infinity'", code=75)
+    assert "its worker bot crashed" in pauses(machine)
+
+    machine.sh(f"touch {STATE}/queue")
+    eventually("the problem has ended", lambda: not pauses(machine))
+    eventually("v2 is proven", lambda: status(machine, "rollback to") == "v1")
+    runs(machine, "v2", "v2:worker-bot")
+
+
+def test_a_version_that_exits_slowly_is_not_said_to_migrate(shop: Machine) -> None:
+    output = deploy(shop, "v2", "--start-timeout 8s -- sh -c 'sleep 5; exit 1'", code=75)
+    assert "exited before it passed" in output
+    is_down(shop, output, "v2")
+
+
+def test_a_command_that_is_killed_during_the_drain_becomes_a_problem(machine: Machine) -> None:
+    finishes = f'trap "touch {STATE}/draining; sleep 9; exit" TERM; while :; do sleep 1 & wait; done'
+    deploy(machine, "v1", f"--stop-first --drain-timeout 10s --worker 'bot={finishes}' {COMMAND}")
+    machine.start(f"kenger deploy shop --version v2 --dir {upload(machine, 'v2')} --start-timeout 9s")
+    eventually("v1 drains", lambda: "draining" in machine.sh(f"ls {STATE}"))
+    machine.sh("kill -KILL $(pgrep -f '^kenger deploy')")
+
+    eventually("the cluster names the pause", lambda: "the command was cut off" in pauses(machine))
+    machine.sh(ROLLBACK)
+    runs(machine, "v1", "v1:worker-bot")
+    assert not pauses(machine)
+
+
 def test_a_command_that_is_killed_during_the_start_becomes_a_problem(shop: Machine) -> None:
     directory = upload(shop, "v2")
     slow = f"-- sh -c 'touch {STATE}/started; exec sleep infinity'"
@@ -144,7 +175,7 @@ def test_a_declaration_outlasts_its_own_deployment_and_a_rollback(shop: Machine)
     deploy(shop, "v2")
     deploy(shop, "v3", "--on-failure rollback", "crashes", code=76)
     assert "starting v2 again" in deploy(shop, "v4", mode="crashes", code=76)
-    assert "warning" not in shop.sh(ROLLBACK)
+    assert "warning" not in shop.sh(f"{ROLLBACK} --version v1")
     assert (status(shop, "version"), status(shop, "on-failure")) == ("v1", "rollback")
     assert "--on-failure=rollback" in shop.sh("kengerctl backup saved; kenger restore saved --dry-run --drop-tokens")
 
@@ -206,7 +237,7 @@ def test_a_slow_version_beside_the_old_one(machine: Machine) -> None:
     assert "add --replace" in deploy(machine, "v1", f"--start-timeout 1m {COMMAND}", code=73)
     assert machine.sh("systemctl show --property=InvocationID kenger-app-shop@v1") == started
 
-    assert "to deploy it anew" in deploy(machine, "v1", f"--replace --start-timeout 1m {COMMAND}")
+    assert "which has not started" in deploy(machine, "v1", f"--replace --start-timeout 1m {COMMAND}")
     machine.sh(QUICK_ROLLOUTS)
     serves(machine, "v1")
 

@@ -114,7 +114,7 @@ pub(crate) async fn report_pause(
         .await;
 }
 
-/// Is called once the old version must stay stopped, because a command that is killed later can report nothing. The deployment
+/// Is called before the old version stops, because a command that is killed later can report nothing. The deployment
 /// becomes a problem unless it ends within the `gap`.
 pub(crate) async fn announce_pause(
     registry: &Registry,

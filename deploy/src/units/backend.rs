@@ -111,7 +111,10 @@ impl<'a> Units<'a> {
 
     /// Needs the application's lock.
     async fn end_pause(&self) -> Result<()> {
-        let Some(paused) = self.pause_to_end()? else { return Ok(()) };
+        let Some(paused) = self.pause_to_end()? else {
+            pausing::retract_if_ended(self.registry).await;
+            return Ok(());
+        };
         if paused.version != *self.version() && pausing::is_stalled(&Release::load(&paused.unit())?).await? {
             paused.unit().stop().await?;
         }
@@ -224,6 +227,12 @@ impl Backend for Units<'_> {
             self.suspended = pausing::superseded_by(unit, is_rollback).await?;
         }
 
+        // The command may be killed during the drain.
+        if !is_rollback && self.suspended.iter().any(|other| other.outcome.is_good()) {
+            let gap = lifecycle.hold_timeout();
+            driver::announce_pause(self.registry, &unit.version, gap, self.rollback_command()).await;
+        }
+
         let goes_back = lifecycle.on_failure == Some(OnFailure::Rollback) && !is_rollback;
         for other in &self.suspended {
             let plan = match goes_back && other.outcome.is_good() {
@@ -262,7 +271,7 @@ impl Backend for Units<'_> {
             false => is_immediate || hosts_before.is_empty(),
         };
         if let Some(failure) = self.await_version(is_last_check).await? {
-            self.failed_start = failure.start;
+            self.failed_start = Some(failure.start.unwrap_or(FailedStart::Crash));
             // A queue that is down must not keep the requests on a broken version.
             let is_of_worker = failure.unit.to_string() != self.release.unit().to_string();
             if !(is_rollback && is_of_worker && self.release.has_port()) {

@@ -22,7 +22,7 @@ pub(super) struct Paused {
     pub(super) version: ServiceVersion,
     /// The old version, if it must stay stopped.
     pub(super) displaced: Option<ServiceVersion>,
-    /// The deployment continues once the version is healthy. False if it is stopped, or has been healthy.
+    /// The deployment continues once the version is healthy and its workers run. False if it is stopped, or has lost its rollout.
     pub(super) awaits_health: bool,
     /// See [`Options`](crate::driver::Options).
     pub(super) is_immediate: bool,

@@ -140,7 +140,8 @@ impl<'a> Guard<'a> {
         let recorded = Paused::read(&self.unit.namespace)?;
         let own = recorded.as_ref().filter(|paused| paused.version == self.unit.version);
         let is_running = self.unit.is_running().await?;
-        let is_starting = failed_start.is_some() && is_running;
+        let may_recover = failed_start.is_some() && is_running;
+        let is_starting = may_recover && failed_start != Some(FailedStart::Crash);
         let is_slow = is_starting && failed_start == Some(FailedStart::Timeout);
 
         let returning = self.safe_to_return().filter(|_| !is_slow);
@@ -159,7 +160,7 @@ impl<'a> Guard<'a> {
         }
 
         if own.is_some() || recorded.is_none() {
-            self.record(displaced.clone(), is_starting)?;
+            self.record(displaced.clone(), may_recover)?;
         }
         let activity = if is_starting {
             self.let_it_start().await?;

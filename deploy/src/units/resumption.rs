@@ -1,6 +1,6 @@
 //! `kenger app resume`: continues the deployment of a version that has become healthy after its command has ended.
 //!
-//! The version's unit starts this as a transient unit. It does what a repeated `kenger deploy` would do.
+//! Each unit of the version starts this as a transient unit. It does what a repeated `kenger deploy` would do.
 
 use std::fs::File;
 
@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::backend::Units;
 use super::paused::Paused;
 use super::release::Release;
+use super::startup::{self, PROBATION};
 use super::unit::{STATE_INTERVAL, UnitState};
 use super::{Start, deploy, installed, lock};
 use crate::driver::registry::Registry;
@@ -24,7 +25,7 @@ pub(super) async fn resume(namespace: &NamespaceName) -> Result<()> {
     }
 }
 
-/// Returns `None` if nothing is left to do, as when the command has still been running. Each start of the unit tries again.
+/// Returns `None` if nothing is left to do, as when the command has still been running. Each start of a unit tries again.
 async fn await_health(namespace: &NamespaceName) -> Result<Option<(Paused, File)>> {
     let mut held = None;
     loop {
@@ -32,7 +33,11 @@ async fn await_health(namespace: &NamespaceName) -> Result<Option<(Paused, File)
             return Ok(None);
         };
         let unit = paused.unit();
+        let release = Release::load(&unit)?;
         match (unit.state().await?, held.take()) {
+            (UnitState::Ready, _) if startup::crashed_worker(&release).await?.is_some() => return Ok(None),
+            // Otherwise a worker in a crash loop would keep other commands from taking the lock.
+            (UnitState::Ready, _) if has_young_worker(&release).await? => sleep(STATE_INTERVAL).await,
             (UnitState::Ready, Some(lock)) => return Ok(Some((paused, lock))),
             (UnitState::Ready, None) => match lock(namespace) {
                 // The record is read again, because the lock's previous owner may have changed it.
@@ -44,6 +49,15 @@ async fn await_health(namespace: &NamespaceName) -> Result<Option<(Paused, File)
             _ => return Ok(None),
         }
     }
+}
+
+async fn has_young_worker(release: &Release) -> Result<bool> {
+    for name in release.lifecycle.workers.keys() {
+        if release.unit().worker(name).uptime().await?.is_some_and(|uptime| uptime < PROBATION) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 pub(super) async fn begin<'a>(

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use kenger_types::text;
-use procfs::Current;
 use tokio::time::{Instant, sleep};
 
 use super::definition::Definition;
@@ -36,6 +35,8 @@ pub(super) struct Failure {
 pub(super) enum FailedStart {
     Exit,
     Timeout,
+    /// It has been healthy, but it or a worker has crashed on probation.
+    Crash,
 }
 
 impl Failure {
@@ -151,10 +152,7 @@ pub(super) async fn is_overdue(release: &Release) -> Result<bool> {
         return Ok(false);
     }
 
-    let age = unit.main_process().await?.and_then(|process| {
-        let started_seconds = process.stat().ok()?.starttime / procfs::ticks_per_second();
-        procfs::Uptime::current().ok()?.uptime_duration().checked_sub(Duration::from_secs(started_seconds))
-    });
+    let age = unit.uptime().await?;
     Ok(unit.restarts().await? > 0 || age.is_some_and(|age| age >= release.lifecycle.start_timeout()))
 }
 
@@ -173,16 +171,14 @@ async fn start_problem(unit: &Unit, timeout: Duration) -> Result<Option<(FailedS
     let deadline = Instant::now() + timeout;
     let exit = || Ok(Some((FailedStart::Exit, "exited before it passed its health check".to_owned())));
     let is_first_start = unit.first_start_file().exists();
-    let restarts_max = unit.restarts().await? + CRASH_LOOP_RESTARTS;
+    let restarts_before = unit.restarts().await?;
     let mut shown = String::new();
     loop {
         match unit.state().await? {
             UnitState::Ready => return Ok(None),
             UnitState::Stopped => return exit(),
             UnitState::Starting(_)
-                if is_first_start
-                    && unit.is_awaiting_restart().await?
-                    && (unit.restarts().await? >= restarts_max || Instant::now() >= deadline) =>
+                if is_first_start && keeps_exiting(unit, restarts_before, deadline).await? =>
             {
                 return exit();
             }
@@ -202,6 +198,17 @@ async fn start_problem(unit: &Unit, timeout: Duration) -> Result<Option<(FailedS
             UnitState::Starting(_) | UnitState::Stopping => sleep(STATE_INTERVAL).await,
         }
     }
+}
+
+/// A program that takes long to exit has few restarts by the `deadline`, and is probably running then.
+async fn keeps_exiting(unit: &Unit, restarts_before: u64, deadline: Instant) -> Result<bool> {
+    let restarts = unit.restarts().await?.saturating_sub(restarts_before);
+    let is_down = unit.is_awaiting_restart().await?;
+    Ok(if Instant::now() < deadline {
+        is_down && restarts >= CRASH_LOOP_RESTARTS
+    } else {
+        is_down || restarts > 0
+    })
 }
 
 #[cfg(test)]

@@ -185,13 +185,10 @@ ExecStartPost=+/bin/sh -c 'if [ -e {file} ]; then /bin/rm {file}; /bin/rmdir --i
     else {SYSTEMCTL} --quiet is-enabled %n && exit; fi; {SYSTEMCTL} --quiet enable %n'
 ExecStopPost=+/bin/sh -c '[ "$$EXIT_STATUS" != {LOST} ] || {SYSTEMCTL} --quiet disable %n'
 ExecStopPost=+/bin/sh -c '{SYSTEMCTL} --quiet is-enabled %n || {SYSTEMCTL} --no-block stop %n'
-# A deployment continues if its version becomes healthy after the command has ended.
-ExecStartPost=-+/bin/sh -c '[ ! -e {paused} ] || exec "$$@"' sh {SYSTEMD_RUN} {resumption}
-"#,
+{resumption}"#,
             file = first_start.display(),
             directory = first_start.parent().unwrap_or(&first_start).display(),
-            paused = Paused::file(namespace).display(),
-            resumption = Vec::from_iter(resumption(namespace)?.iter().map(quote_argument)).join(" "),
+            resumption = resumption_hook(namespace)?,
         ))
     }
 
@@ -207,11 +204,12 @@ ExecStartPost=-+/bin/sh -c '[ ! -e {paused} ] || exec "$$@"' sh {SYSTEMD_RUN} {r
         );
 
         Ok(format!(
-            "{turn}ExecStart={} -- {}\nRestart=always\nRestartSec=3\nSuccessExitStatus=143\nTimeoutStopSec={}\nSyslogIdentifier={namespace}-{name}\n",
+            "{turn}ExecStart={} -- {}\nRestart=always\nRestartSec=3\nSuccessExitStatus=143\nTimeoutStopSec={}\nSyslogIdentifier={namespace}-{name}\n{}",
             self.supervisor([format!("--worker={name}"), format!("--drain={}s", drain.as_secs())])?,
             // Otherwise `worker | tee log` would never count as crashed.
             self.command_line([SHELL, "-o", "pipefail", "-c", command].map(OsString::from)),
             (drain + STOP_MARGIN).as_secs(),
+            resumption_hook(namespace)?,
         ))
     }
 
@@ -299,6 +297,16 @@ fn resumption(namespace: &NamespaceName) -> Result<Vec<String>> {
         namespace.as_str(),
     ];
     Ok(words.map(str::to_owned).into())
+}
+
+fn resumption_hook(namespace: &NamespaceName) -> Result<String> {
+    Ok(format!(
+        r#"# A deployment continues if its version becomes healthy after the command has ended.
+ExecStartPost=-+/bin/sh -c '[ ! -e {paused} ] || exec "$$@"' sh {SYSTEMD_RUN} {arguments}
+"#,
+        paused = Paused::file(namespace).display(),
+        arguments = Vec::from_iter(resumption(namespace)?.iter().map(quote_argument)).join(" "),
+    ))
 }
 
 pub(super) async fn start_resumption(namespace: &NamespaceName) -> Result<()> {

@@ -7,8 +7,8 @@ use std::{fmt, fs};
 
 use kenger_types::{NamespaceName, ServiceVersion};
 use nix::libc::ENOTCONN;
-use procfs::LockKind;
 use procfs::process::Process;
+use procfs::{Current, LockKind};
 use tokio::time::{sleep, timeout};
 
 use super::names;
@@ -199,6 +199,17 @@ impl Unit {
     pub(super) async fn main_process(&self) -> Result<Option<Process>> {
         let [pid] = systemd::properties(&self.to_string(), ["MainPID"]).await?;
         Ok(pid.parse().ok().and_then(|pid| Process::new(pid).ok()))
+    }
+
+    /// Returns how long its main process has been running.
+    pub(super) async fn uptime(&self) -> Result<Option<Duration>> {
+        Ok(self.main_process().await?.and_then(|process| {
+            let started_seconds = process.stat().ok()?.starttime / procfs::ticks_per_second();
+            procfs::Uptime::current()
+                .ok()?
+                .uptime_duration()
+                .checked_sub(Duration::from_secs(started_seconds))
+        }))
     }
 
     /// Returns true if it starts at boot.
