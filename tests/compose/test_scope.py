@@ -72,6 +72,12 @@ def test_a_stopped_worker_gets_the_version_that_serves_and_stays_stopped(start, 
     notes.release("--rollback")
     assert (states(notes, "worker"), states(notes, "mailer")) == ([("v1", "running")] * 2, [("v1", "created")])
 
+    notes.edit("v3")
+    notes.release("--now")
+    notes.compose("stop", "worker")
+    notes.release("--rollback")
+    assert states(notes, "worker") == [("v1", "created")] * 2
+
 
 def test_a_stopped_worker_stays_stopped_through_failed_releases(start):
     notes = start(lambda web: with_job(with_database())(web) | {"mailer": part(web)})
@@ -79,6 +85,9 @@ def test_a_stopped_worker_stays_stopped_through_failed_releases(start):
     notes.edit("v2", "migration")
     notes.release(code=75)
     assert states(notes, "worker") == states(notes, "mailer") == [("v2", "created")]
+
+    notes.edit("v2", "crash")
+    assert " stop web mailer\n" in notes.release(code=75)
 
     notes.edit("v3")
     notes.release("--now")

@@ -1,5 +1,7 @@
 //! Stops, updates and restores the services that change with the released one.
 
+use std::collections::BTreeSet;
+
 use tokio::time::sleep;
 
 use super::hooks;
@@ -71,11 +73,17 @@ pub(super) async fn revive(service: &Service<'_>, names: &[String]) -> Result<()
 }
 
 /// Brings back the recorded containers, and names the services for which that is impossible. Those run as the file describes them.
-pub(super) async fn restore(service: &Service<'_>, names: &[String], way_back: Option<&Previous>) {
+/// The `stopped` ones are only created.
+pub(super) async fn restore(
+    service: &Service<'_>,
+    names: &[String],
+    way_back: Option<&Previous>,
+    stopped: &BTreeSet<String>,
+) {
     for name in names {
         let other = service.other(name);
         let restored = match way_back.and_then(|way_back| way_back.companions.get(name)) {
-            Some(Some(record)) => restore_one(&other, record).await,
+            Some(Some(record)) => restore_one(&other, record, stopped.contains(name)).await,
             _ => Err(CommandError::NotFound("there is no record of it".to_owned())),
         };
         let Err(error) = restored else { continue };
@@ -85,7 +93,7 @@ pub(super) async fn restore(service: &Service<'_>, names: &[String], way_back: O
             error.describe().0,
             service.flags.compose_line(&["up", "-d", "--no-deps", name])
         ));
-        if way_back.is_none_or(|way_back| !way_back.stopped.contains(name))
+        if !stopped.contains(name)
             && let Err(error) = keep_running(service, name).await
         {
             warn(&format!("cannot start {name}: {}", error.describe().0));
@@ -101,7 +109,7 @@ pub(super) async fn restore_dependencies(
 ) -> Result<()> {
     let is_starting = |one: &Container| one.is_running() && one.state.health.status == HealthStatus::Starting;
     for name in names {
-        restore(service, std::slice::from_ref(name), way_back).await;
+        restore(service, std::slice::from_ref(name), way_back, &BTreeSet::new()).await;
 
         let needs_health = service.project.awaits_health(service.name, name);
         while needs_health && service.containers_of(name).await?.iter().any(is_starting) {
@@ -111,7 +119,7 @@ pub(super) async fn restore_dependencies(
     Ok(())
 }
 
-async fn restore_one(service: &Service<'_>, record: &Previous) -> Result<()> {
+async fn restore_one(service: &Service<'_>, record: &Previous, stays_stopped: bool) -> Result<()> {
     let (present, replaced) = record.partition(service).await?;
     let recorded = record.containers()?;
     if present.len() < recorded.len() {
@@ -126,7 +134,7 @@ async fn restore_one(service: &Service<'_>, record: &Previous) -> Result<()> {
 
     record.take_over(service).await?;
     // An operator may have started it since the release.
-    if recorded.iter().chain(&replaced).any(Container::is_active) {
+    if !stays_stopped && recorded.iter().chain(&replaced).any(Container::is_active) {
         hooks::start(service, &service.containers().await?).await?;
     }
     Ok(())

@@ -28,10 +28,14 @@ pub(super) async fn after_failure(attempt: &mut Attempt<'_>) -> Result<Option<Pa
         Activity::Stopped
     };
     let service = attempt.service();
+    let lasting = plan.companions.lasting();
+    let started = plan.companions.started(&lasting).map(String::as_str);
     let pause = Pause {
         activity,
         is_site: true,
-        stop_command: service.flags.compose_line(&["stop", service.name]),
+        stop_command: service
+            .flags
+            .compose_line(&Vec::from_iter(["stop", service.name].into_iter().chain(started))),
         old: attempt.way_back.as_ref().map(|way_back| way_back.previous.version.clone()),
         is_old_stopped: stops_first && plan.change.replaces,
     };

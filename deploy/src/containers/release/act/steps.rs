@@ -260,7 +260,9 @@ async fn follow(attempt: &mut Attempt<'_>, names: &[String]) -> Result<()> {
 async fn give_version(attempt: &mut Attempt<'_>, names: &[String]) -> Result<()> {
     match attempt.target.as_ref() {
         None => creation::update(attempt, names).await?,
-        target => companions::restore(attempt.service(), names, target).await,
+        target => {
+            companions::restore(attempt.service(), names, target, &attempt.plan.companions.stopped).await;
+        }
     }
     Ok(())
 }

@@ -66,7 +66,13 @@ async fn restore(attempt: &mut Attempt<'_>, previous: &Previous) -> Result<()> {
     previous.take_over(service).await?;
     let before = previous.containers()?;
     if !before.iter().any(Container::is_active) {
-        companions::restore(service, &attempt.plan.returning_workers(), Some(previous)).await;
+        companions::restore(
+            service,
+            &attempt.plan.returning_workers(),
+            Some(previous),
+            &attempt.plan.companions.stopped,
+        )
+        .await;
         return Ok(());
     }
 
@@ -111,7 +117,7 @@ async fn resume(attempt: &Attempt<'_>, containers: &[Container], record: Option<
     let service = attempt.service();
     let started = hooks::start(service, containers).await;
     let followers = [attempt.plan.companions.sidecars.clone(), attempt.plan.returning_workers()].concat();
-    companions::restore(service, &followers, record).await;
+    companions::restore(service, &followers, record, &attempt.plan.companions.stopped).await;
     let has_started = started?;
 
     // A proxy may have exited until one of them was back.

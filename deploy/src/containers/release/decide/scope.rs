@@ -62,7 +62,14 @@ impl Scope {
     pub(super) fn of_rollback(situation: &Situation<'_>, target: &Replaced) -> Self {
         let mut companions = arrange(situation, target.companions.keys().cloned().collect());
         companions.one_shots.clone_from(&target.one_shots);
-        companions.stopped.clone_from(&target.stopped);
+        // While the service is down, an earlier attempt at this rollback may have stopped the workers.
+        let is_up = situation.snapshot.is_active(situation.service);
+        let stays_stopped = |name: &&String| {
+            (is_up && situation.is_stopped(name))
+                || (target.stopped.contains(*name) && !situation.snapshot.is_active(name))
+        };
+        let stopped = companions.workers.iter().filter(stays_stopped);
+        companions.stopped = stopped.flat_map(|name| situation.project.with_sidecars(name)).collect();
         let kept = |(name, dependency)| Need { name, dependency, action: Action::Keep };
         let needs = Vec::from_iter(dependencies(situation, &companions).into_iter().map(kept));
 
