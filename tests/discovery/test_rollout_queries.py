@@ -138,3 +138,22 @@ def test_a_server_with_several_stores_is_asked_for_complete_results(
     with AdapterCluster(tmp_path, f"--prometheus-url=http://{host}:{PORT}", size=1) as cluster:
         serve(cluster, host, PORT, Querier)
         assert first_decision(cluster).startswith("cannot evaluate") == is_down
+
+
+@pytest.mark.parametrize("warnings", [[], ["a region is unavailable"]])
+def test_a_server_that_rejects_unknown_parameters_is_asked_without_them(tmp_path: Path, warnings: list[str]) -> None:
+    class Monarch(Quiet):
+        """Like Google's Managed Service for Prometheus."""
+
+        def do_POST(self) -> None:
+            form = parse_qs(self.rfile.read(int(self.headers["Content-Length"])).decode())
+            if unknown := sorted(form.keys() - {"query"}):
+                self.send_error(400, explain=f'Invalid JSON payload received. Unknown name "{unknown[0]}"')
+                return
+            data = {"resultType": "scalar", "result": [1, "0"]}
+            self.respond(json.dumps({"status": "success", "data": data, "warnings": warnings}))
+
+    host = new_host()
+    with AdapterCluster(tmp_path, f"--prometheus-url=http://{host}:{PORT}", size=1) as cluster:
+        serve(cluster, host, PORT, Monarch)
+        assert first_decision(cluster).startswith("cannot evaluate") == bool(warnings)

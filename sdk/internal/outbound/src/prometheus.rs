@@ -1,12 +1,13 @@
 //! Instant queries to the HTTP API of Prometheus. No error contains the URL's path or credentials.
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
-use hyper::{Request, StatusCode};
+use hyper::{Request, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use tokio_rustls::rustls::pki_types::CertificateDer;
@@ -19,7 +20,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The rest of a server's error message is dropped.
 const ERROR_CHARS_MAX: usize = 300;
 const QUERY_PATH: &str = "/api/v1/query";
-/// Thanos and VictoriaMetrics then fail instead of leaving out a store that is down. Other servers ignore these.
+/// Thanos and VictoriaMetrics then fail instead of leaving out a store that is down. Most other servers ignore these, but Google's
+/// rejects parameters that it does not know.
 const COMPLETE_RESULTS: [(&str, &str); 2] = [("partial_response", "false"), ("deny_partial_response", "1")];
 /// Begins the warnings about an expression, such as `PromQL info: metric might not be a counter`.
 const ANNOTATION_PREFIX: &str = "PromQL ";
@@ -28,6 +30,8 @@ pub struct Prometheus {
     query_url: String,
     authorization: Option<String>,
     client: HttpClient,
+    /// The server accepts queries only without [`COMPLETE_RESULTS`].
+    is_strict: AtomicBool,
 }
 
 impl Prometheus {
@@ -45,11 +49,25 @@ impl Prometheus {
             query_url: format!("{}://{}", url.scheme(), &url[Position::BeforeHost..Position::AfterQuery]),
             authorization: authorization(&url, token)?,
             client: HttpClient::for_url(&url, roots, "prometheus_ca_file")?,
+            is_strict: AtomicBool::new(false),
         })
     }
 
     /// Returns the current value of each series of an expression.
     pub async fn query(&self, expression: &str) -> Result<Vec<f64>, String> {
+        if !self.is_strict.load(Ordering::Relaxed) {
+            let response = self.send(expression, &COMPLETE_RESULTS).await?;
+            if !rejects_parameters(response.status(), response.body()) {
+                return read_values(response.status(), response.body());
+            }
+        }
+
+        let response = self.send(expression, &[]).await?;
+        self.is_strict.store(response.status().is_success(), Ordering::Relaxed);
+        read_values(response.status(), response.body())
+    }
+
+    async fn send(&self, expression: &str, parameters: &[(&str, &str)]) -> Result<Response<Vec<u8>>, String> {
         let mut request =
             Request::post(&self.query_url).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         if let Some(authorization) = &self.authorization {
@@ -57,12 +75,10 @@ impl Prometheus {
         }
         let form = form_urlencoded::Serializer::new(String::new())
             .append_pair("query", expression)
-            .extend_pairs(COMPLETE_RESULTS)
+            .extend_pairs(parameters)
             .finish();
         let request = request.body(form.into()).map_err(|error| error.to_string())?;
-
-        let response = self.client.send(request, TIMEOUT).await?;
-        read_values(response.status(), response.body())
+        self.client.send(request, TIMEOUT).await
     }
 }
 
@@ -82,6 +98,13 @@ fn authorization(url: &Url, token: Option<&str>) -> Result<Option<String>, Strin
         }
         Some(_) => Err("must not contain a user or password if prometheus_token is set".to_owned()),
     }
+}
+
+/// An error in the format of Prometheus is about the query, even if Thanos mentions a partial response in it.
+fn rejects_parameters(status: StatusCode, body: &[u8]) -> bool {
+    status == StatusCode::BAD_REQUEST
+        && String::from_utf8_lossy(body).contains("partial_response")
+        && !serde_json::from_slice::<Value>(body).is_ok_and(|json| json["status"] == "error")
 }
 
 fn read_values(status: StatusCode, body: &[u8]) -> Result<Vec<f64>, String> {
