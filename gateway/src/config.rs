@@ -7,13 +7,19 @@ mod listener;
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::thread;
 use std::time::Duration;
 
 use kenger_sdk::Credentials;
-use kenger_types::policy::{GrpcService, HealthPolicy, HostHeader, Period, StatusSet, TimeoutPolicy};
+use kenger_types::policy::{
+    GRPC_HEALTH_PATH, GrpcService, HealthPolicy, HostHeader, Period, StatusSet, TimeoutPolicy,
+};
 use kenger_types::route::{GroupName, HostPattern};
 use kenger_types::{GatewayName, HealthPath, NamespaceName, Network};
+
+pub(crate) static GRPC_CHECK_PATH: LazyLock<HealthPath> =
+    LazyLock::new(|| GRPC_HEALTH_PATH.parse().unwrap_or_default());
 
 pub use self::default_token::DefaultToken;
 pub use self::listener::{ListenerConfig, ListenerKind};
@@ -216,7 +222,7 @@ impl HealthConfig {
 
     /// Returns the path that checks request from a node with this health path.
     pub(crate) fn path<'a>(&self, registered: &'a HealthPath) -> &'a HealthPath {
-        if self.grpc.is_some() { &crate::grpc_health::PATH } else { registered }
+        if self.grpc.is_some() { &GRPC_CHECK_PATH } else { registered }
     }
 
     /// Returns whether a status shows that a node is healthy.

@@ -2,18 +2,11 @@
 
 use kenger_types::{Reason, reason};
 
-/// The response header by which an application reports a failure. Clients do not get it.
-pub(crate) const OUTCOME_HEADER: &str = "kenger-outcome";
 /// The JavaScript MIME types (WHATWG MIME Sniffing, section 4.6).
 const SCRIPT_TYPES: &str = "text/javascript application/javascript application/x-javascript application/ecmascript \
                             application/x-ecmascript text/ecmascript text/javascript1.0 text/javascript1.1 \
                             text/javascript1.2 text/javascript1.3 text/javascript1.4 text/javascript1.5 text/jscript \
                             text/livescript text/x-ecmascript text/x-javascript";
-
-/// Returns whether a value of [`OUTCOME_HEADER`] reports a failure. Other values mean nothing.
-pub(crate) fn is_marked_failed(value: &[u8]) -> bool {
-    value.trim_ascii().eq_ignore_ascii_case(b"failure")
-}
 
 /// Returns whether the response to a request for a script or stylesheet is a page instead. The server of a single-page
 /// application responds to unknown paths with its `index.html`.

@@ -2,7 +2,7 @@
 //!
 //! The modules form a strict order; each uses only modules above it:
 //!
-//! * [`config`], `error`, `cache_file`, `clock`, `counters`, `fault`, `grpc_health`, `head`, `open_files`, `sighting`,
+//! * [`config`], `error`, `cache_file`, `clock`, `counters`, `fault`, `head`, `open_files`, `sighting`,
 //!   `tcp_keepalive`: the settings, and small types and functions;
 //! * `bridge`: recognizes the address behind which a container engine hides clients;
 //! * `access_log`: formats and writes the access log;
@@ -39,7 +39,6 @@ mod discovery;
 mod error;
 mod fault;
 mod gateway;
-mod grpc_health;
 mod head;
 mod health;
 mod history_file;
@@ -60,7 +59,6 @@ pub use bridge::set_behind_bridge;
 pub use config::Config;
 pub use error::RunError;
 pub use gateway::{Gateway, Outcome, run};
-pub use health::check_readiness;
 #[cfg(fuzzing)]
 pub use proxy::fuzzing;
 pub use registry_copy::RegistryCopy;

@@ -29,6 +29,8 @@ use crate::routing::Router;
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// While draining nodes are in use, the gateway looks this often whether that has changed.
 const DRAINING_INTERVAL: Duration = Duration::from_millis(10);
+/// Changes of votes are gathered for this time, so that many nodes cause few reports.
+const VOTES_GATHER: Duration = Duration::from_millis(250);
 /// A request reads a table for some microseconds, unless its thread was interrupted.
 const SETTLE_INTERVAL: Duration = Duration::from_millis(1);
 const JUDGE_INTERVAL: Duration = Duration::from_secs(1);
@@ -153,6 +155,7 @@ impl Reporter {
         tokio::select! {
             () = self.feed.report_wanted.notified() => {}
             () = self.router.report_due.notified() => {}
+            () = self.router.votes_changed.notified().then(|()| tokio::time::sleep(VOTES_GATHER)) => {}
             () = tokio::time::sleep(REPORT_INTERVAL) => {}
             () = has_changed, if !draining.is_empty() => {}
         }
@@ -198,6 +201,7 @@ impl Reporter {
             draining.iter().skip(REPORT_MAX_NODES).map(|(ns, _)| ns.clone()).collect();
         report.diagnostics.streaming_nodes = self.router.streaming_nodes(REPORT_MAX_NODES);
         report.diagnostics.lost_nodes = self.router.lost_nodes(REPORT_MAX_NODES);
+        report.diagnostics.votes = self.router.votes();
         report.diagnostics.requests_per_minute =
             Some(self.rates.per_minute(&report.namespaces, Instant::now()));
         report.diagnostics.ineffective_checks =

@@ -1,5 +1,7 @@
 //! The nodes of a namespace with the weights that clients should use.
 
+use std::collections::BTreeSet;
+
 use kenger_api::adapter::{Candidate, FoldedWeights, View};
 use kenger_cluster::state::{NamespaceRecord, NodeRecord};
 use kenger_types::standing::Standing;
@@ -14,6 +16,8 @@ pub(crate) struct Instance<'a> {
     /// See [`effective_weights`].
     pub(crate) weight: Weight,
     listed_weight: u32,
+    /// It fails the gateways' checks, and its version has another node. See [`avoided`].
+    pub(crate) is_avoided: bool,
     /// The split has no share for its version.
     lacks_share: bool,
     /// Its version has a share or is a fallback, or it is an RPC port without a version.
@@ -26,7 +30,9 @@ impl Instance<'_> {
     }
 
     pub(crate) fn is_healthy(&self) -> bool {
-        self.is_online() && !self.data.checks.iter().any(|check| check.status.is_failing())
+        self.is_online()
+            && !self.is_avoided
+            && !self.data.checks.iter().any(|check| check.status.is_failing())
     }
 
     pub(crate) fn takes_traffic(&self) -> bool {
@@ -35,7 +41,7 @@ impl Instance<'_> {
 
     /// Returns true if a split gives its version no share.
     pub(crate) fn is_held(&self) -> bool {
-        self.is_online() && !self.takes_traffic() && self.node.weight() > Weight::ZERO
+        self.is_online() && !self.takes_traffic() && !self.is_avoided && self.node.weight() > Weight::ZERO
     }
 
     /// Returns true if lists must omit it, because many clients ignore weights and health.
@@ -77,6 +83,7 @@ pub(crate) fn with_portless<'a>(view: &'a View, namespace: &NamespaceRecord) -> 
             data,
             weight: Weight::ZERO,
             listed_weight: 0,
+            is_avoided: false,
             lacks_share: standing != Standing::HasShare,
             may_serve: standing.may_serve() || follows_host,
         }
@@ -90,6 +97,29 @@ pub(crate) fn with_portless<'a>(view: &'a View, namespace: &NamespaceRecord) -> 
     };
     all.extend(expired.filter(is_kept));
     all
+}
+
+/// Stops avoiding the instances whose version has no other one that a client would select. Instances of different `group`s cannot
+/// replace each other.
+pub(crate) fn keep_last_selected<G: Ord>(
+    instances: &mut [Instance<'_>],
+    group: impl Fn(&Instance<'_>) -> G,
+    is_selected: impl Fn(&Instance<'_>) -> bool,
+) {
+    if !instances.iter().any(|instance| instance.is_avoided) {
+        return;
+    }
+    let key = |instance: &Instance<'_>| (instance.node.version(), group(instance));
+    let serving = instances.iter().filter(|it| it.takes_traffic() && it.is_healthy() && is_selected(it));
+    let served: BTreeSet<_> = serving.map(key).collect();
+
+    for instance in instances.iter_mut().filter(|it| it.is_avoided && !it.lacks_share) {
+        if !served.contains(&key(instance)) {
+            instance.listed_weight = instance.listed_weight();
+            instance.weight = instance.node.weight();
+            instance.is_avoided = false;
+        }
+    }
 }
 
 /// Divides the traffic among a group of instances.
@@ -111,23 +141,36 @@ pub(crate) fn weigh(split: Option<&Split>, group: Vec<&mut Instance<'_>>, own: f
         )
         .collect();
 
+    let is_avoided = avoided(&candidates);
     for ((instance, weight), listed) in group.into_iter().zip(weights).zip(weight::whole_numbers(&exact)) {
+        instance.is_avoided = is_avoided(&instance.node.into());
         instance.weight = weight;
         instance.listed_weight = listed;
     }
 }
 
-/// Returns weights that give each version its share of the split. Offline, draining and held nodes have 0: unlike gateways, these
-/// clients may have no health checks.
+/// Returns weights that give each version its share of the split. Offline, draining, held and [`avoided`] nodes have 0: unlike
+/// gateways, these clients may have no health checks.
 pub(crate) fn effective_weights(split: Option<&Split>, nodes: &[Candidate<'_>]) -> Vec<Weight> {
+    let is_avoided = avoided(nodes);
+    let is_usable = |node: &Candidate<'_>| node.is_online && !is_avoided(node);
     let folded = split.and_then(|split| {
-        let online: Vec<_> = nodes.iter().filter(|node| node.is_online).copied().collect();
-        FoldedWeights::of_candidates(split, &online)
+        let usable: Vec<_> = nodes.iter().copied().filter(is_usable).collect();
+        FoldedWeights::of_candidates(split, &usable)
     });
     let weight = |node: &Candidate<'_>| match &folded {
-        _ if !node.is_online => Weight::ZERO,
+        _ if !is_usable(node) => Weight::ZERO,
         Some(folded) => folded.of(node.id),
         None => node.weight,
     };
     nodes.iter().map(weight).collect()
+}
+
+/// Returns a test for the unhealthy nodes whose version can do without them. The leader marks no version's last nodes, but
+/// notices only after a moment that the others have left.
+fn avoided<'a>(nodes: &[Candidate<'a>]) -> impl Fn(&Candidate<'_>) -> bool + use<'a> {
+    let healthy =
+        nodes.iter().filter(|node| node.is_online && node.weight > Weight::ZERO && !node.is_unhealthy);
+    let versions: BTreeSet<_> = healthy.map(|node| node.version).collect();
+    move |node| node.is_unhealthy && versions.contains(node.version)
 }

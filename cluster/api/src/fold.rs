@@ -14,6 +14,7 @@ pub struct Candidate<'a> {
     pub version: &'a str,
     pub weight: Weight,
     pub is_online: bool,
+    pub is_unhealthy: bool,
 }
 
 impl<'a> From<&'a NodeRecord> for Candidate<'a> {
@@ -23,6 +24,7 @@ impl<'a> From<&'a NodeRecord> for Candidate<'a> {
             version: node.metadata.version().unwrap_or_default(),
             weight: node.weight(),
             is_online: node.status == NodeStatus::Online,
+            is_unhealthy: node.is_unhealthy,
         }
     }
 }

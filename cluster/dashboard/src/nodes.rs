@@ -136,5 +136,7 @@ fn notes(language: Language, listed: &ListedNode) -> impl Iterator<Item = &'stat
     let restriction = restriction(language, listed).filter(|_| is_hidden).map(|(_, text)| text);
     let is_static = listed.is_static.then(|| language.of("static", "静态"));
     let is_unknown = listed.has_health(HealthFilter::Unknown).then(|| HealthFilter::Unknown.title(language));
-    [restriction, is_static, is_unknown].into_iter().flatten()
+    let is_avoided =
+        listed.node.unhealthy.then(|| language.of("unhealthy: lookups avoid it", "不健康：服务发现会避开它"));
+    [restriction, is_avoided, is_static, is_unknown].into_iter().flatten()
 }

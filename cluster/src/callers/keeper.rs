@@ -8,10 +8,11 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use kenger_judge::{CallLedger, OnlineNode, StepReports};
-use kenger_state::Schema;
+use kenger_state::{NamespaceRecord, Schema};
 use kenger_types::NamespaceName;
 use kenger_types::calls::{CallReceipt, CallReport};
-use kenger_types::rollout::Rollout;
+use kenger_types::reason::{Reason, code};
+use kenger_types::rollout::{Rollout, RolloutState};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -100,14 +101,27 @@ impl CallerKeeper {
     /// Adds the direct calls to the reports of gateways. The leader must call it once a second for each active rollout.
     pub(crate) fn look(
         &self,
-        ns: &NamespaceName,
+        namespace: &NamespaceRecord,
         rollout: &Rollout,
         canary: &[OnlineNode],
         reports: &mut StepReports,
     ) {
-        let callers = self.shared.callers(ns);
+        let ns = &namespace.name;
         let mut ledgers = self.shared.ledgers.lock();
         let ledger = ledger(&mut ledgers, ns, rollout);
+        let block = namespace.rollout_reason(rollout).filter(|_| rollout.state == RolloutState::Blocked);
+        if ledger.inherits(block.as_ref()) {
+            let is_unseen =
+                |block: Reason| block.has(code::unreported_calls) || block.has(code::calls_without_status);
+            if block.is_some_and(is_unseen) {
+                // The sightings are lost too, and such callers may not look the service up again for minutes.
+                self.note(ns, CallerKind::Lookup);
+            } else {
+                reports.has_lost_calls = true;
+            }
+        }
+
+        let callers = self.shared.callers(ns);
         // A process can be killed before it has reported an outcome.
         let should_report = callers.has_reporting() || !ledger.is_empty();
         reports.has_unreported_calls = callers.has_unreported() || (should_report && !ledger.has_outcomes());

@@ -201,6 +201,10 @@ fn release_commands() -> Vec<Command> {
             paths: ["GET /old".to_owned()].into(),
         },
         write_config(),
+        Command::MarkHealth {
+            unhealthy: vec![NodeEpoch { id: NodeId(300), epoch: 70_000 }],
+            healthy: vec![NodeId(1)],
+        },
     ]
 }
 

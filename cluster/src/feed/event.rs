@@ -6,7 +6,9 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 use kenger_state::{Applied, ConfigEffect, ConfigRecord, ResourceEffect, State};
 use kenger_types::feed::{self, Change, NamespaceExtension, NamespaceExtensions};
-use kenger_types::{Node, NodeId, Revision, Split};
+use kenger_types::policy::Policy;
+use kenger_types::resource::Kind;
+use kenger_types::{NamespaceName, Node, NodeId, Revision, Split};
 
 use super::filter::FeedFilter;
 
@@ -32,6 +34,13 @@ pub struct FeedEvent {
 }
 
 impl FeedEvent {
+    /// Returns the namespaces whose lookups may have changed. See [`FeedFilter::for_lookups`](super::FeedFilter::for_lookups).
+    pub fn changed_lookups(&self) -> impl Iterator<Item = &NamespaceName> {
+        let records = self.resources.iter().map(ResourceEffect::record);
+        let policies = records.filter(|record| record.key.kind.as_str() == Policy::NAME);
+        self.changes.iter().map(Change::namespace).chain(policies.filter_map(|policy| policy.owner()))
+    }
+
     pub fn new(revision: Revision, changes: Vec<Change>, config: Vec<ConfigEffect>) -> Self {
         Self {
             revision,

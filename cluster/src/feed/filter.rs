@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use kenger_state::{ConfigRecord, NamespaceRecord, ResourceRecord, State};
+use kenger_types::policy::Policy;
 use kenger_types::resource::{Kind, KindName, PublicKind, Resource, ResourceKey, Scope, Spec};
 use kenger_types::route::{self, Route};
 use kenger_types::token::{KeyPrefix, ReadablePrefixes};
@@ -96,6 +97,12 @@ impl FeedFilter {
     #[must_use]
     pub fn with_kinds(self, kinds: impl IntoIterator<Item = KindName>) -> Self {
         Self { kinds: kinds.into_iter().collect(), ..self }
+    }
+
+    /// Also selects the policies of its namespaces, which decide what lookups fall back to.
+    #[must_use]
+    pub fn for_lookups(self) -> Self {
+        if self.is_config { self } else { self.with_kinds(Policy::NAME.parse()) }
     }
 
     /// Also selects these secrets of the routes. Call it after [`FeedFilter::with_kinds`].

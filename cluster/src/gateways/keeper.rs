@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use kenger_judge::StepReports;
-use kenger_state::NodeRecord;
+use kenger_state::{Command, NodeRecord, State};
 use kenger_types::api::{RolloutDetails, RolloutNow};
 use kenger_types::gateway::{Delay, ForgetOutcome, Gateway, GatewayReport, WithDiagnostics};
 use kenger_types::{Extended, GatewayName, NamespaceName, Revision};
@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::known::SILENT_AFTER;
 use super::message::{Answer, Condition, Key, KnownReader, Question, Reader};
 use super::table::{GATEWAYS_MAX, GatewayTable, REJECTED_MAX};
+use super::verdict::Verdicts;
 use crate::config::millis;
 use crate::error::ReadError;
 use crate::leader::{LeadTerm, Leader, LeaderCall, Rounds};
@@ -249,6 +250,15 @@ impl GatewayKeeper {
     /// See [`GatewayTable::is_lost`]. Only the leader knows.
     pub(crate) fn is_lost(&self, node: &NodeRecord) -> Option<bool> {
         self.shared.table.lock().is_lost(node)
+    }
+
+    /// See [`Verdicts::next`]. A new leader keeps all marks until the gateways have had time to report to it.
+    pub(super) fn next_verdict(&self, verdicts: &mut Verdicts, state: &State) -> Option<Command> {
+        let now = self.shared.leader.env.now();
+        if self.shared.first_reports(now).is_some() {
+            return None;
+        }
+        verdicts.next(state, &self.shared.table.lock().ballots(now), now)
     }
 
     /// Notes that a client was sent data and may route by it. Gateways that report themselves may be noted, too.

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::message::{Condition, Draining};
 use super::rate::Rate;
+use super::verdict::Ballot;
 use crate::config::millis;
 
 /// A gateway is silent after this time: it has missed two reports.
@@ -122,6 +123,13 @@ impl Known {
             diagnostics.omitted = last.diagnostics.omitted;
         }
         diagnostics
+    }
+
+    /// Returns the votes in its last report, if it votes.
+    pub(super) fn ballot(&self) -> Option<Ballot<'_>> {
+        let Source::Reports { last, .. } = &self.source else { return None };
+        let votes = last.diagnostics.votes.as_ref()?;
+        Some(Ballot { revision: last.revision, namespaces: &self.namespaces, votes })
     }
 
     /// A client that has polled once may be a person with curl.

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::known::{Known, Source, requests};
 use super::message::{Condition, Key, KnownReader, Reader};
 use super::rate::Rate;
+use super::verdict::Ballot;
 use crate::config::millis;
 
 /// Most gateways that report, and most clients that cannot report: every client with a token can become one, and must not
@@ -349,6 +350,13 @@ impl GatewayTable {
             }
         });
         serving.map(has_lost).reduce(|all, next| all && next)
+    }
+
+    /// Returns the votes of the gateways whose last report is current.
+    pub(super) fn ballots(&self, now: Instant) -> Vec<Ballot<'_>> {
+        let current =
+            self.gateways.values().filter(|known| !known.is_silent(now) && known.rejected.is_none());
+        current.filter_map(Known::ballot).collect()
     }
 
     /// Returns the reports about the rollout of a namespace.

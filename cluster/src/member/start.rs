@@ -25,7 +25,7 @@ use crate::env::{Env, Listener};
 use crate::error::{MembershipError, StartError};
 use crate::fatal::FirstFatalError;
 use crate::feed::Hub;
-use crate::gateways::GatewayKeeper;
+use crate::gateways::{GatewayKeeper, HealthMarker};
 use crate::health::Monitor;
 use crate::leader::{
     Failover, FirstWrite, LeaderCall, LeaderContact, LeadershipChanges, Observer, Proposer, Reader,
@@ -228,6 +228,14 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
     };
     tokio::spawn(
         parts.stopping().clone().run_until_cancelled_owned(displacer.run(changes.subscribe_lead())).boxed(),
+    );
+    let marker = HealthMarker {
+        gateways: Arc::clone(&parts.gateways),
+        proposer: Arc::clone(&parts.proposer),
+        state: replica.state.clone(),
+    };
+    tokio::spawn(
+        parts.stopping().clone().run_until_cancelled_owned(marker.run(changes.subscribe_lead())).boxed(),
     );
     spawn_rollout_tasks(parts);
     spawn_acme(parts);

@@ -82,7 +82,7 @@ impl RolloutDriver {
                 let stable = nodes(&state, namespace, rollout.from.as_str());
                 let has_way_back = !stable.is_empty();
                 let mut reports = reports.remove(&namespace.name).unwrap_or_default();
-                self.callers.look(&namespace.name, rollout, &canary, &mut reports);
+                self.callers.look(namespace, rollout, &canary, &mut reports);
                 let has_unreported_calls = reports.has_unreported_calls;
                 let policy = state
                     .resource::<Policy>(namespace.name.as_str())
@@ -109,6 +109,10 @@ impl RolloutDriver {
                     reports,
                     canary,
                     stable,
+                    health_paths: state
+                        .nodes_of(namespace.id)
+                        .map(|node| node.health_path.as_ref().unwrap_or(&namespace.health_path))
+                        .collect(),
                     canary_start_seconds: start_seconds(&rollout.to),
                     stable_start_seconds: start_seconds(&rollout.from),
                 });

@@ -194,6 +194,8 @@ pub enum Command {
     DivertPaths { ns_id: NamespaceId, rollout: Revision, paths: BTreeSet<String> },
     /// Puts and deletes configuration entries atomically. Putting what is stored or deleting a missing entry changes nothing.
     WriteConfig { writes: Vec<ConfigWrite> },
+    /// Marks online nodes as unhealthy, and removes the mark of others. Marks no node that has another epoch by now.
+    MarkHealth { unhealthy: Vec<NodeEpoch>, healthy: Vec<NodeId> },
 }
 
 /// A rollout in a certain step and state.
@@ -358,6 +360,7 @@ impl Command {
             Command::Displace { .. } | Command::AcceptPaths { .. } => Schema::V5,
             Command::DivertPaths { .. } => Schema::V6,
             Command::WriteConfig { .. } => Schema::V9,
+            Command::MarkHealth { .. } => Schema::V10,
         }
     }
 
@@ -371,6 +374,7 @@ impl Command {
             | Command::Checkpoint
             | Command::SubscribeEvents { .. }
             | Command::DivertPaths { .. }
+            | Command::MarkHealth { .. }
             | Command::RemoveEvent { .. } => false,
             // Whichever command displaces a node, the removal gets a separate record.
             Command::Displace { .. } => false,
@@ -419,6 +423,7 @@ impl Command {
             Command::AcceptPaths { .. } => "accept_paths",
             Command::DivertPaths { .. } => "divert_paths",
             Command::WriteConfig { .. } => "write_config",
+            Command::MarkHealth { .. } => "mark_health",
         }
     }
 }

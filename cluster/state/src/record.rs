@@ -149,6 +149,9 @@ pub struct NodeRecord {
     pub declared: Declared,
     #[serde(with = "crate::since::v5")]
     pub claim: AddressClaim,
+    /// See [`Node::unhealthy`]. Ends with the registration, and when the node goes offline.
+    #[serde(with = "crate::since::v10")]
+    pub is_unhealthy: bool,
     /// Changes with each registration and each return from offline, so that an expiry that was decided
     /// earlier is refused. No two nodes ever have the same epoch.
     pub epoch: u64,
@@ -213,6 +216,7 @@ impl NodeRecord {
             is_static: false,
             declared: Declared::default(),
             claim: AddressClaim::default(),
+            is_unhealthy: false,
             epoch: 0,
             heard_at_ms: at_ms,
             created_at_ms: at_ms,
@@ -277,6 +281,7 @@ impl NodeRecord {
         node.metadata = self.metadata.clone();
         node.ttl_seconds = self.ttl_seconds;
         node.zone = self.zone.clone();
+        node.unhealthy = self.is_unhealthy;
         node.updated_at = Timestamp::from_unix_ms(self.updated_at_ms);
         node
     }

@@ -232,6 +232,8 @@ stored_node! {
     declared: Declared,
     #[serde(with = "since::v5")]
     claim: AddressClaim,
+    #[serde(with = "since::v10")]
+    is_unhealthy: bool,
     epoch: u64,
     heard_at_ms: u64,
     created_at_ms: u64,

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use kenger_outbound::check::{GrpcHealth, Reply};
 use kenger_sdk::{Client, Consistency, Error};
-use kenger_types::policy::{HealthPolicy, Policy};
+use kenger_types::policy::{HealthPolicy, Period, Policy};
 use kenger_types::{HealthPath, NamespaceName};
 use tokio::time::Instant;
 
+/// The default timeout of a check, as in gateways.
+pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a namespace's check is cached. An operator may correct it while the probe fails.
 const CACHE_TIME: Duration = Duration::from_secs(5);
 /// The wait until an unavailable registry is asked again.
@@ -15,17 +18,30 @@ const OUTAGE_RETRY: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(crate) struct HealthCheck {
     pub(crate) path: HealthPath,
-    pub(super) policy: HealthPolicy,
+    pub(super) policy: Policy,
 }
 
 impl HealthCheck {
-    /// Unless the policy names the statuses, any final status below 500 passes, because the program may not have the health
-    /// path. Gateways have the same rule for the first node of a version.
-    pub(super) fn accepts(&self, status: u16) -> bool {
-        self.policy
-            .statuses
-            .as_ref()
-            .map_or((200..500).contains(&status), |statuses| statuses.contains(status))
+    /// Returns what is wrong with a reply. Unless the policy names the statuses, any final status below 500 passes, because the
+    /// program may not have the health path. Likewise, it may lack gRPC's health service. Gateways have the same rule for the first
+    /// node of a version.
+    pub(super) fn problem(&self, reply: Reply) -> Option<String> {
+        let HealthPolicy { statuses, grpc, .. } = &self.policy.health;
+        match reply {
+            Reply::Status(status) => {
+                let code = status.as_u16();
+                // hyper skips interim responses (RFC 9110, section 15.2), except for 101.
+                let passes = statuses.as_ref().map_or((200..500).contains(&code), |it| it.contains(code));
+                (!passes).then(|| format!("responds with {status}"))
+            }
+            Reply::Grpc(GrpcHealth::Serving) => None,
+            Reply::Grpc(health) if health.is_undisclosed() && grpc.is_none() => None,
+            Reply::Grpc(health) => Some(format!("fails its check: {}", health.describe())),
+        }
+    }
+
+    pub(super) fn timeout(&self) -> Duration {
+        self.policy.health.timeout.map_or(DEFAULT_TIMEOUT, Period::get)
     }
 }
 
@@ -89,12 +105,12 @@ impl HealthCheckSource {
     /// Returns the best guess at the check while the registry is unavailable.
     pub(super) fn last_known(&self) -> HealthCheck {
         let default =
-            || HealthCheck { path: self.path.clone().unwrap_or_default(), policy: HealthPolicy::default() };
+            || HealthCheck { path: self.path.clone().unwrap_or_default(), policy: Policy::default() };
         self.cached.as_ref().map_or_else(default, |(check, _)| check.clone())
     }
 
     /// Returns `None` if the policy cannot be read, also from a release without policies.
-    async fn policy(&mut self) -> Option<HealthPolicy> {
+    async fn policy(&mut self) -> Option<Policy> {
         let read = self.client.raw_resource::<Policy>(self.namespace.as_str()).await;
         self.outage = match &read {
             Err(error @ Error::Unavailable { .. }) => Some(error.to_string()),
@@ -102,8 +118,8 @@ impl HealthCheckSource {
         };
 
         match read.ok()? {
-            Some(resource) => Some(resource.spec.decode_known::<Policy>().ok()?.health),
-            None => Some(HealthPolicy::default()),
+            Some(resource) => resource.spec.decode_known().ok(),
+            None => Some(Policy::default()),
         }
     }
 

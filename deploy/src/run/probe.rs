@@ -5,23 +5,21 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use kenger_net::port_check;
-use kenger_types::policy::Period;
+use kenger_outbound::check::{Connection, Reply, scheme};
+use kenger_types::policy::Protocol;
 use kenger_types::{Host, Port};
-use reqwest::StatusCode;
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::health_check::{HealthCheck, HealthCheckSource};
+use super::health_check::{DEFAULT_TIMEOUT, HealthCheck, HealthCheckSource};
 use super::listeners::OtherListeners;
 use super::readiness::Readiness;
 use super::recheck::Recheck;
 use super::traffic::Traffic;
-use crate::process::http::{self, Failure};
+use crate::process::http::node_url;
 
 /// A port that takes longer to refuse a connection is not tried between the checks.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(50);
-/// The default timeout of a check, as in gateways.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The log says what a program lacks that does not serve for this long.
 const REPORT_AFTER: Duration = Duration::from_secs(3);
@@ -135,6 +133,13 @@ async fn resolve(host: &Host, port: Port) -> impl Iterator<Item = SocketAddr> {
     resolved.ok().and_then(Result::ok).into_iter().flatten()
 }
 
+/// Why a health check has no reply.
+enum Failure {
+    NotConnected,
+    Timeout,
+    Protocol(String),
+}
+
 #[derive(Clone)]
 pub(crate) struct Probe {
     /// The host to register if this probe succeeds.
@@ -178,7 +183,7 @@ impl Probe {
     /// Checks only that the server accepts a connection.
     pub(crate) async fn connect(&self) -> Result<(), String> {
         let address = self.address;
-        match timeout(CHECK_TIMEOUT, port_check::check(address)).await {
+        match timeout(DEFAULT_TIMEOUT, port_check::check(address)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
                 Err(format!("{address} refuses connections; the program must not listen on 127.0.0.1 only"))
@@ -193,21 +198,23 @@ impl Probe {
 
     /// Returns whether a socket that listens on this address gets the probe's connections.
     pub(super) fn reaches(&self, listener: SocketAddr) -> bool {
-        listener == self.address || (listener.port() == self.address.port() && listener.ip().is_unspecified())
+        let ip = listener.ip().to_canonical();
+        listener.port() == self.address.port() && (ip == self.address.ip() || ip.is_unspecified())
     }
 
     async fn check(&self, check: &HealthCheck, others: &OtherListeners) -> Result<(), String> {
         let address = self.address;
-        let url = format!("http://{address}{}", check.path);
-        let timeout = check.policy.timeout.map_or(CHECK_TIMEOUT, Period::get);
+        let url = format!("{}://{address}{}", scheme(&check.policy.upstream), check.path);
+        let timeout = check.timeout();
 
         match self.request(check, timeout).await {
             Ok(_) if others.are_alone() => {
                 Err(format!("port {} belongs to another program that was started earlier", address.port()))
             }
-            // hyper skips interim responses (RFC 9110, section 15.2), except for 101.
-            Ok(status) if check.accepts(status.as_u16()) => Ok(()),
-            Ok(status) => Err(format!("{url} responds with {status}")),
+            Ok(reply) => match reply.and_then(|reply| check.problem(reply)) {
+                Some(problem) => Err(format!("{url} {problem}")),
+                None => Ok(()),
+            },
             Err(Failure::Timeout) => Err(format!(
                 "{url} does not respond within {timeout:?}; choose a faster page with --health-path, or allow more time with \
                  `kengerctl policy set NAMESPACE --health-timeout 10s`"
@@ -221,25 +228,46 @@ impl Probe {
             Err(Failure::NotConnected) => {
                 Err(format!("{address} refuses connections; the program must not listen on 127.0.0.1 only"))
             }
-            Err(Failure::NotHttp) => Err(format!("{url} does not respond in HTTP")),
+            Err(Failure::Protocol(cause)) => Err(match check.policy.upstream.protocol.unwrap_or_default() {
+                Protocol::Http => format!(
+                    "{url} does not respond in HTTP; for gRPC or TLS, run `kengerctl policy set NAMESPACE --protocol h2c` or \
+                     `--protocol https`, after `kengerctl ns add NAMESPACE` if that is new"
+                ),
+                protocol => format!("{url} does not respond in the policy's protocol {protocol}: {cause}"),
+            }),
         }
     }
 
-    async fn request(&self, check: &HealthCheck, limit: Duration) -> Result<StatusCode, Failure> {
-        let host = match &check.policy.host {
+    /// Returns `None` if the protocol is TCP, for which a connection is enough.
+    async fn request(&self, check: &HealthCheck, limit: Duration) -> Result<Option<Reply>, Failure> {
+        let HealthCheck { path, policy } = check;
+        let authority = match &policy.health.host {
             Some(host) => host.as_str().to_owned(),
             None if self.sends_name => format!("{}:{}", self.host, self.address.port()),
             None => self.address.to_string(),
         };
-        timeout(limit, http::status_of(self.address, &host, &check.path))
-            .await
-            .unwrap_or(Err(Failure::Timeout))
+        let exchange = async |stream| {
+            let url = node_url(&policy.upstream, &authority, path.as_str())?;
+            Connection::to_node(stream, &self.host, &policy.upstream).await?.check(&url, policy).await
+        };
+
+        let request = async {
+            if policy.upstream.protocol == Some(Protocol::Tcp) {
+                return port_check::check(self.address)
+                    .await
+                    .map(|()| None)
+                    .map_err(|_| Failure::NotConnected);
+            }
+            let stream = kenger_net::connect_to(self.address).await.map_err(|_| Failure::NotConnected)?;
+            exchange(stream).await.map(Some).map_err(|error| Failure::Protocol(error.to_string()))
+        };
+        timeout(limit, request).await.unwrap_or(Err(Failure::Timeout))
     }
 
     /// Waits until two checks in a row have had no response, each for half of `limit`. Any status is a response: a restart does not
     /// repair a database that is down. A program that moves bytes meanwhile is busy, as with a long export.
     pub(super) async fn until_hung(&self, check: &HealthCheck, limit: Duration) {
-        let patience = (limit / 2).max(check.policy.timeout.map_or(CHECK_TIMEOUT, Period::get));
+        let patience = (limit / 2).max(check.timeout());
         let responds = async || {
             let deadline = Instant::now() + patience;
             let response = self.request(check, patience).await;

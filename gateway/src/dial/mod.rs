@@ -8,7 +8,6 @@ mod lookup;
 mod name_server;
 mod resolver;
 mod transport;
-mod verifier;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -3,6 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
+use kenger_outbound::check::node_verifier;
 use kenger_types::Host;
 use kenger_types::policy::{CaBundle, Protocol, UpstreamPolicy};
 use kenger_types::reason::{self, Reason};
@@ -10,8 +11,6 @@ use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, ClientConfig, InvalidMessage};
 use tokio::sync::OnceCell;
-
-use super::verifier;
 
 /// A node chooses the names in its certificate, and the cause of a failure appears in logs and reports.
 const CAUSE_CHARS_MAX: usize = 200;
@@ -86,10 +85,7 @@ impl Transport {
     }
 
     async fn tls_config(&self, version: HttpVersion) -> io::Result<Arc<ClientConfig>> {
-        let verifier = match &self.ca {
-            Some(ca) => verifier::of_bundle(ca, self.server_name.is_some())?,
-            None => verifier::of_system().await?,
-        };
+        let verifier = node_verifier(self.ca.as_ref(), self.server_name.is_some()).await?;
         let mut config = verifier.client_config().map_err(io::Error::other)?;
 
         config.alpn_protocols = vec![version.alpn_id().to_vec()];

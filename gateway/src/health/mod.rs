@@ -14,7 +14,6 @@ use tokio::time::Instant;
 use crate::counters::Counter;
 use crate::dial::Dialer;
 use crate::routing::{CheckId, CheckResult, DueCheck, Router};
-pub use probe::check_readiness;
 use probe::probe;
 pub(crate) use synthetic::run_synthetic_checks;
 

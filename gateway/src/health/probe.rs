@@ -3,16 +3,16 @@
 use std::io;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-use kenger_types::policy::{Policy, Protocol};
+use kenger_outbound::check::{GrpcHealth, grpc_request_body};
+use kenger_types::policy::{GrpcService, Protocol};
 use kenger_types::{HealthPath, Host, Port};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::client::{Call, Connection, Request, Response, host_header, request_head};
+use crate::config::GRPC_CHECK_PATH;
 use crate::config::{HealthConfig, UpstreamConfig};
 use crate::dial::{DialError, Dialer, Transport, explain_tls_error};
-use crate::grpc_health::{self, GrpcHealth};
 use crate::routing::{CheckResult, DueCheck};
 
 /// Reading stops after this much of a body.
@@ -47,38 +47,6 @@ pub(crate) async fn probe(check: &DueCheck, dialer: &Dialer) -> CheckResult {
     probe.run(tcp, path.as_ref()).await
 }
 
-/// Makes the check that a gateway with default settings makes of a new node at `host` and `port`, over a connection to it.
-///
-/// # Errors
-/// The reason why the node has failed.
-pub fn check_readiness<'a>(
-    tcp: TcpStream,
-    host: &'a Host,
-    port: Port,
-    path: &'a HealthPath,
-    policy: &'a Policy,
-) -> BoxFuture<'a, Result<(), String>> {
-    Box::pin(async move {
-        let config = HealthConfig::default().with_policy(&policy.health);
-        let transport = Transport::new(&policy.upstream, Protocol::Http);
-        let path = config.path(path);
-
-        let probe = Probe {
-            host,
-            port,
-            transport: &transport,
-            config: &config,
-            deadline: Instant::now() + config.timeout,
-        };
-        let result = probe.run(tcp, Some(path)).await;
-        if result.is_tolerated(&config) {
-            Ok(())
-        } else {
-            Err(result.describe(path, transport.protocol).to_string())
-        }
-    })
-}
-
 struct Probe<'a> {
     host: &'a Host,
     port: Port,
@@ -109,8 +77,8 @@ impl Probe<'_> {
         let request = Request {
             head: request_head(path.as_str(), host, "kenger-gateway"),
             call: Some(Call {
-                path: grpc_health::PATH.clone(),
-                body: grpc_health::request_body(service),
+                path: GRPC_CHECK_PATH.clone(),
+                body: grpc_request_body(service.map_or("", GrpcService::as_str)),
                 is_required: service.is_some(),
             }),
         };

@@ -29,7 +29,7 @@ const BYTES_PER_NAME: usize = r#""":{"versions":{}},"#.len();
 const BYTES_MAX: usize = REPORT_MAX_BYTES - 64;
 
 /// Each drops more important data than the one before.
-const REDUCTIONS: [fn(&mut Report); 17] = [
+const REDUCTIONS: [fn(&mut Report); 18] = [
     // The texts remain.
     |report| report.diagnostics.coded_problems.clear(),
     // Without the names, `more_draining` applies to all namespaces.
@@ -46,6 +46,8 @@ const REDUCTIONS: [fn(&mut Report); 17] = [
     // Without the pages that work, a few removed ones would look like most of the site. `unvisited` still holds the rollout.
     |report| steps(report).for_each(|step| step.pages.retain(|page| page.state == PageState::Failed)),
     |report| report.inner.nodes.clear(),
+    // A part of the votes would make the other nodes pass.
+    |report| report.diagnostics.votes = None,
     |report| keep_worst_paths(report, 4),
     |report| sample_cohorts(report, 2),
     |report| sample_cohorts(report, 4),

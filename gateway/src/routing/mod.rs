@@ -36,7 +36,7 @@ pub(crate) use tables::policy::decode_policy;
 pub(crate) use tables::selection::{NoNodeReason, Serving};
 pub(crate) use tables::table::{SharedTable, Table};
 pub(crate) use tables::target::{Confirmation, NodeHealth};
-pub(crate) use versions::active_rollout::{ActiveRollout, final_outcome};
+pub(crate) use versions::active_rollout::ActiveRollout;
 pub(crate) use versions::choice::Choice;
 pub(crate) use versions::history::{
     Origin, Reader, ReplayUrl, SLOW_RESPONSE, Sample, Visit, may_have_secret, pattern_path,

@@ -44,11 +44,14 @@ pub(crate) struct NodeRecord {
     pub(crate) origin: Origin,
     /// It sends no heartbeats.
     pub(crate) is_static: bool,
+    /// The revision of the last registration that the feed has shown as a change, or 0.
+    pub(crate) registered_at: Revision,
 }
 
 impl NodeRecord {
     fn new(node: Node, origin: Origin, static_nodes: &BTreeSet<NodeId>) -> Self {
-        Self { is_static: static_nodes.contains(&node.id), node: Arc::new(node), origin }
+        let is_static = static_nodes.contains(&node.id);
+        Self { node: Arc::new(node), origin, is_static, registered_at: Revision(0) }
     }
 
     /// Returns whether the registry receives its heartbeats.
@@ -386,13 +389,16 @@ impl RegistryView {
                     self.namespaces.remove(&name);
                 }
             }
-            Change::NodePut { node, .. } => {
-                if let Some(view) = self.namespaces.get_mut(&node.ns) {
-                    view.nodes.insert(
-                        (node.host.clone(), node.port),
-                        NodeRecord::new(node, Origin::Listed, static_nodes),
-                    );
-                }
+            Change::NodePut { cause, node } => {
+                let Some(view) = self.namespaces.get_mut(&node.ns) else { return };
+                let address = (node.host.clone(), node.port);
+                let registered_at = if cause == NodeCause::Registered {
+                    node.mod_revision
+                } else {
+                    view.nodes.get(&address).map_or(Revision(0), |known| known.registered_at)
+                };
+                let record = NodeRecord::new(node, Origin::Listed, static_nodes);
+                view.nodes.insert(address, NodeRecord { registered_at, ..record });
             }
             Change::NodeDeleted { .. } if mutant::is(Mutant::GatewayKeepsRemoved) => {}
             Change::NodeDeleted { cause, id, ns, host, port } => {
@@ -437,7 +443,7 @@ impl ViewCopy {
     /// Clones all nodes, which takes time.
     pub(crate) fn into_snapshot(self) -> SnapshotEvent {
         let mut event = self.snapshot;
-        for NodeRecord { node, origin, is_static } in self.nodes {
+        for NodeRecord { node, origin, is_static, .. } in self.nodes {
             let node = Arc::unwrap_or_clone(node);
             match origin {
                 Origin::Listed => {

@@ -74,6 +74,8 @@ pub(crate) struct Router {
     pub(crate) canary_stopped: Notify,
     /// Notified when other nodes are in doubt.
     pub(crate) doubts_changed: Notify,
+    /// Notified when the gateway votes differently on the health of a node.
+    pub(crate) votes_changed: Notify,
 }
 
 #[derive(Debug)]
@@ -109,6 +111,7 @@ impl Router {
             report_due: Notify::new(),
             canary_stopped: Notify::new(),
             doubts_changed: Notify::new(),
+            votes_changed: Notify::new(),
             state: Mutex::new(State {
                 view: RegistryView::default(),
                 is_partial: false,
@@ -465,6 +468,9 @@ impl Router {
         }
         if has_removed || has_published || updates.iter().any(|update| update.needs_draining_node) {
             self.report_due.notify_one();
+        }
+        if updates.iter().any(|update| update.have_votes_changed) {
+            self.votes_changed.notify_one();
         }
         if updates.iter().any(|update| update.have_doubts_changed) {
             self.doubts_changed.notify_one();

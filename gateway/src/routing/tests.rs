@@ -371,6 +371,8 @@ async fn a_table_is_rebuilt_only_if_a_change_affects_its_traffic() {
     assert_eq!(replaced(&sim, &before), [false, false]);
     sim.apply(vec![put(node("other", 3, 50))]);
     assert_eq!(replaced(&sim, &before), [false, true]);
+    // The first response after a registration changes the gateway's vote.
+    sim.pass(10 * SECOND).await;
     let before = tables(&sim);
     sim.results.insert(1, BROKEN);
     sim.pass(10 * SECOND).await;

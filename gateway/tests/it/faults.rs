@@ -1,10 +1,12 @@
 //! Failures that a status hides. Those of scripts and stylesheets are in `skew_retries`.
 
+use std::sync::Arc;
+
 use http::Response;
 use kenger_types::outcome::{Counter, Outcome};
 use kenger_types::{Reason, reason};
-use serde_json::json;
-use tokio::io::AsyncReadExt;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::rollouts::{begin, nodes, roll_out, step_report, wait_for_count};
 use crate::support::service::full;
@@ -47,6 +49,54 @@ fn a_header_marks_a_failure_of_either_version_and_never_reaches_the_client() {
             .await;
         }
         assert_eq!(reported_faults(&rig).await, [reason::marked_failed()]);
+    });
+}
+
+/// Responds to `/contract/N` as that case of the contract says.
+async fn contract_service(cases: Vec<Value>) -> Service {
+    let respond = move |head: &str| {
+        let number = head.split([' ', '/']).find_map(|word| word.parse::<usize>().ok());
+        let Some(case) = number.filter(|_| head.contains("/contract/")).map(|number| &cases[number]) else {
+            return "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n".to_owned();
+        };
+        let Some(status) = case["status"].as_u64() else { return String::new() };
+        let marks = case["kenger_outcome"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let marks = marks.fold(String::new(), |all, value| all + "kenger-outcome: " + value + "\r\n");
+        let body = if matches!(status, 204 | 304) { "" } else { "ok" };
+        let length = body.len() + usize::from(case["transfer"] == "broken");
+        format!("HTTP/1.1 {status} X\r\n{marks}connection: close\r\ncontent-length: {length}\r\n\r\n{body}")
+    };
+    let respond = Arc::new(respond);
+    Service::raw(move |mut stream| {
+        let respond = Arc::clone(&respond);
+        async move {
+            let mut head = Vec::new();
+            while !head.ends_with(b"\r\n\r\n") {
+                let Ok(byte) = stream.read_u8().await else { return };
+                head.push(byte);
+            }
+            let _ = stream.write_all(respond(&String::from_utf8_lossy(&head)).as_bytes()).await;
+        }
+    })
+    .await
+}
+
+#[test]
+fn outcomes_follow_the_contract_of_direct_calls() {
+    run(async {
+        let cases = include_str!("../../../sdk/contract/discovery/outcomes.json");
+        let cases: Vec<Value> = serde_json::from_str(cases).unwrap();
+        let stable = Service::named("v1").await;
+        let canary = contract_service(cases.clone()).await;
+        let rig = TestGateway::start(nodes(&stable, &canary)).await;
+        roll_out(&rig, 100, json!({})).await;
+
+        for (number, case) in cases.iter().enumerate() {
+            let _client = begin(&rig, &format!("POST /contract/{number}"), "content-length: 0\r\n").await;
+            let alike = cases[..=number].iter().filter(|other| other["outcome"] == case["outcome"]).count();
+            let outcome = serde_json::from_value(case["outcome"].clone()).unwrap();
+            wait_for_count(&rig, Counter::Ended(outcome), alike as u64).await;
+        }
     });
 }
 

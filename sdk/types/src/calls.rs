@@ -68,12 +68,13 @@ pub struct CallGroup {
     /// Absent while they are in flight.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<Outcome>,
-    /// Their HTTP status, once they have one.
+    /// Their HTTP status, once they have one. A success without one is no evidence that a version works.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<u16>,
     /// The number of latency bounds that they have reached. The first is 8 ms, and each further one √2 times the previous one.
     pub latency: u8,
-    /// Their node has refused the connection, and the caller has turned to another one.
+    /// Their node has refused the connection, or was unreachable while others responded. So it has not seen them, and the caller
+    /// can turn to another node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rerouted: bool,
     /// The number of calls.

@@ -354,6 +354,10 @@ pub struct Diagnostics {
     /// The namespaces that its name server was asked for since its previous report. Only in reports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub looked_up: Vec<NamespaceName>,
+    /// What its health checks say about the nodes of its namespaces. All nodes of a namespace without an entry pass. `None`: the
+    /// gateway does not vote. Only in reports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub votes: Option<BTreeMap<NamespaceName, HealthVotes>>,
     /// What the gateway has left out, because its report was too large.
     #[serde(default, skip_serializing_if = "Omitted::is_nothing")]
     pub omitted: Omitted,
@@ -378,6 +382,28 @@ impl Diagnostics {
     pub fn rejection(&self) -> Option<String> {
         let cut_off = self.cut_off.clone().map(reason::cut_off);
         Some(cut_off.or(self.foreign_cluster.map(reason::foreign_cluster))?.to_string())
+    }
+}
+
+/// The votes of a gateway on the online nodes of a namespace. The nodes that it does not list pass their checks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct HealthVotes {
+    /// The nodes that fail their checks.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub failing: BTreeSet<NodeId>,
+    /// The nodes that have not responded since their registration. Perhaps only this gateway cannot reach them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub abstaining: BTreeSet<NodeId>,
+    /// The gateway's panic threshold in this namespace.
+    pub panic_percent: u16,
+}
+
+impl HealthVotes {
+    /// Returns true if all nodes pass.
+    pub fn is_empty(&self) -> bool {
+        self.failing.is_empty() && self.abstaining.is_empty()
     }
 }
 

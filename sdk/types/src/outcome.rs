@@ -50,6 +50,27 @@ impl Outcome {
             500.. => Self::ServerError,
         }
     }
+
+    /// Returns the outcome of a request from the status of its response, if any, and from how the `transfer` ended: `Success` if it
+    /// is complete, `Abandoned` if the client left at any time, or the kind of failure.
+    ///
+    /// The Python SDK has the same rule; `sdk/contract/discovery/outcomes.json` tests it, the Rust SDK and the gateway.
+    pub fn of_request(status: Option<u16>, transfer: Self) -> Self {
+        match (status.map(Self::of_status), transfer) {
+            (Some(Self::Success), Self::Abandoned) => Self::Interrupted,
+            (Some(class @ (Self::ClientError | Self::ServerError)), _)
+            | (Some(class), Self::Success | Self::Abandoned) => class,
+            (_, failure) => failure,
+        }
+    }
+}
+
+/// The response header by which an application reports a failure that its status hides.
+pub const OUTCOME_HEADER: &str = "kenger-outcome";
+
+/// Returns whether a value of [`OUTCOME_HEADER`] makes the response an [`Outcome::ServerError`]. Other values mean nothing.
+pub fn is_marked_failed(value: &[u8]) -> bool {
+    value.trim_ascii().eq_ignore_ascii_case(b"failure")
 }
 
 /// Number of latency bounds, see [`latency_bound_us`].
@@ -84,11 +105,13 @@ pub enum Counter {
     Dismissed,
     /// Writes that were redirected to their own path or to the page of their form, like a failed login.
     SentBack,
+    /// Direct calls that have succeeded only in that they raised no error: their caller has named no status.
+    Unconfirmed,
 }
 
 impl Counter {
     /// Number of counters.
-    pub const COUNT: usize = Self::SentBack.index() + 1;
+    pub const COUNT: usize = Self::Unconfirmed.index() + 1;
     const FIRST_LATENCY: usize = 13;
 
     /// Returns the position in the JSON array, which never changes.
@@ -103,6 +126,7 @@ impl Counter {
             Self::SlowerThan(bound) => Self::FIRST_LATENCY + bound as usize,
             Self::Dismissed => Self::FIRST_LATENCY + LATENCY_BOUNDS as usize,
             Self::SentBack => Self::Dismissed.index() + 1,
+            Self::Unconfirmed => Self::SentBack.index() + 1,
         }
     }
 }

@@ -146,6 +146,10 @@ pub struct Node {
     /// The node is disabled, in maintenance or failing a check, in Nacos's or Consul's terms. Its `weight` is 0. Absent in the feed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub not_serving: bool,
+    /// The node fails its health checks at every gateway that votes. Lookups avoid it while its version has another node that
+    /// can serve. Gateways go by their own checks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unhealthy: bool,
 }
 
 impl Node {
@@ -178,6 +182,7 @@ impl Node {
             mod_revision,
             is_static: false,
             not_serving: false,
+            unhealthy: false,
         }
     }
 }

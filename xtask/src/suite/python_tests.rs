@@ -38,6 +38,7 @@ const STEPS: &[(&str, &str)] = &[
     ("tests/compose/", "labelled containers"),
     ("tests/discovery/test_apps_", "discovery applications"),
     ("tests/discovery/test_direct_rollouts.py", "rollouts of direct calls"),
+    ("tests/discovery/test_release_table.py", "rollouts of direct calls"),
     ("tests/discovery/test_protocol_", "discovery protocols"),
     ("tests/discovery/", "discovery"),
     ("tests/machines/test_real_applications.py", "real applications"),

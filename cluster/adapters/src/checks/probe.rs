@@ -1,6 +1,5 @@
 //! Runs one TCP, HTTP or gRPC check. It connects only to the node's own host, and reads no HTTP body.
 
-use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -11,18 +10,15 @@ use axum::body::Bytes;
 use hyper::header::{CONNECTION, LOCATION};
 use hyper::{Method, Request};
 use kenger_cluster::state::NodeRecord;
-use kenger_grpc::Channel;
 use kenger_net::port_check;
-use kenger_outbound::{BoxStream, HttpClient, system_roots};
+use kenger_outbound::check::{self, Connection, GrpcHealth, Reply, Result};
+use kenger_outbound::{BoxStream, system_roots};
 use kenger_tls::Verifier;
 use kenger_types::log::THROTTLED;
-use kenger_types::policy::GRPC_HEALTH_PATH;
 use kenger_types::{Host, Port, check_node_address};
-use prost::Message;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
-use tokio_rustls::TlsConnector;
 use url::{Position, Url};
 
 use crate::node_data::{HttpProbe, Probe, Status, TlsProbe};
@@ -31,11 +27,6 @@ use crate::registration;
 /// As in Consul, the redirects of one check end after this many requests.
 const REQUESTS_MAX: usize = 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
-const GRPC_SERVING: i32 = 1;
-/// The rest of a longer reply is ignored. The usual one has two bytes.
-const GRPC_REPLY_MAX_BYTES: usize = 1 << 10;
-
-type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 /// The result of a check, or the probe that follows its redirect.
 type Step = ControlFlow<Status, Probe>;
@@ -74,7 +65,9 @@ async fn exchange(mut stream: BoxStream, host: &Host, probe: &Probe) -> Result<S
         })?;
     }
     if let Some(service) = &probe.grpc {
-        return grpc_health(stream, &origin, service.clone()).await.map(Break);
+        let reply = Connection::open(stream, true).await?.call(&origin.parse()?, service).await?;
+        let is_serving = reply == Reply::Grpc(GrpcHealth::Serving);
+        return Ok(Break(if is_serving { Status::Passing } else { Status::Critical }));
     }
     let Some(http) = &probe.http else { return Ok(Break(Status::Passing)) };
 
@@ -84,7 +77,7 @@ async fn exchange(mut stream: BoxStream, host: &Host, probe: &Probe) -> Result<S
         request = request.header(name, value);
     }
     let request = request.header(CONNECTION, "close").body(Bytes::new())?;
-    let (response, _) = HttpClient::send_over(stream, request).await?;
+    let response = Connection::open(stream, false).await?.send(request).await?;
     match (response.status().as_u16(), response.headers().get(LOCATION)) {
         (200..=299, _) => Ok(Break(Status::Passing)),
         (429, _) => Ok(Break(Status::Warning)),
@@ -120,19 +113,7 @@ async fn handshake(stream: BoxStream, tls: &TlsProbe, is_http2: bool) -> Result<
     } else {
         spawn_blocking(|| SYSTEM.clone()).await?.ok_or("this machine has no root certificates")?
     };
-    let mut config = verifier.client_config()?;
-    config.alpn_protocols.extend(is_http2.then(|| b"h2".to_vec()));
-    let name = tls.server_name.as_str().to_owned().try_into()?;
-    Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(name, stream).await?))
-}
-
-/// Request and reply have only field 1, which is how prost encodes a bare value.
-async fn grpc_health(stream: BoxStream, origin: &str, service: String) -> Result<Status> {
-    let request = kenger_grpc::request(origin, GRPC_HEALTH_PATH, &service.encode_to_vec())?;
-    let mut reply = Vec::<u8>::new();
-    let keep = |piece: &[u8]| reply.extend(piece.iter().take(GRPC_REPLY_MAX_BYTES - reply.len()));
-    Channel::open(stream).await?.unary(request, keep).await?;
-    Ok(if i32::decode(&reply[..])? == GRPC_SERVING { Status::Passing } else { Status::Critical })
+    check::secure(stream, verifier, &tls.server_name, is_http2).await
 }
 
 /// A name may resolve to an address that no node may have.

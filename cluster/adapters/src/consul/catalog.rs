@@ -17,7 +17,7 @@ use super::definition::status;
 use super::entry::{BUILT_IN, Entry, PASSING, SERVER_PORT, machine, may_fail, serf_health};
 use super::query::{Query, with_index};
 use super::scope::Scope;
-use crate::instance::{Instance, with_portless};
+use crate::instance::{Instance, keep_last_selected, with_portless};
 use crate::{http, names};
 
 pub(super) async fn health(call: &Call<'_>, name: &str) -> Result<Response> {
@@ -196,11 +196,20 @@ async fn of_service<I: IntoIterator<Item = Value>>(
         call.params.all("tag").all(|tag| entry.tags().any(|own| own.eq_ignore_ascii_case(tag)))
     };
     blocking(call, Some(&ns), |view| {
-        let (instances, built_in) = match view.namespace(&ns)? {
+        let (mut instances, built_in) = match view.namespace(&ns)? {
             Some(namespace) => (instances(view, namespace), Vec::new()),
             None if name == BUILT_IN => (Vec::new(), servers(call, view)),
             None => Default::default(),
         };
+        if is_lookup {
+            let is_accepted = |item: Value| call.filter.accepts(&item).unwrap_or_default();
+            let is_selected = |instance: &Instance<'_>| {
+                let entry = Entry::new(instance, call.datacenter);
+                has_tags(&entry) && render(entry).into_iter().any(is_accepted)
+            };
+            keep_last_selected(&mut instances, |_| (), is_selected);
+        }
+
         let entries = instances.iter().map(|instance| Entry::new(instance, call.datacenter)).chain(built_in);
         call.filter.select(entries.filter(has_tags).flat_map(&render))
     })

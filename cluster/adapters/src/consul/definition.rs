@@ -199,8 +199,7 @@ impl CheckDefinition {
         }
 
         let status = match self.status.as_str() {
-            // A registration is a sign of life, but the leader has not probed yet.
-            "" if probe.is_none() => Status::Passing,
+            // As in Consul: many programs register before they listen.
             "" => Status::Critical,
             text => status(text)?,
         };

@@ -52,6 +52,7 @@ pub(super) fn may_fail(namespace: &NamespaceRecord, node: &NodeRecord) -> bool {
     let version = node.metadata.version().unwrap_or_default();
     node.status != NodeStatus::Online
         || node.is_draining
+        || node.is_unhealthy
         || node.own_weight() == Weight::ZERO
         // A small share of many nodes may round a weight down to 0.
         || namespace.split.as_ref().is_some_and(|split| split.shares.of(version).rest() != Share::NONE)
@@ -150,6 +151,17 @@ impl Entry {
         if checks.is_empty() && (data.consul.is_none() || !instance.is_online()) {
             let id = format!("service:{}", self.text("ID"));
             checks.push(self.check(instance, &Check { id, ..Check::default() }));
+        }
+
+        if instance.is_avoided {
+            let id = format!("_gateway_checks:{}", self.text("ID"));
+            let check = Check { id, name: "Health checks of gateways".into(), ..Check::default() };
+            checks.push(self.render_check(
+                &check,
+                "http",
+                CRITICAL,
+                "the node fails the checks of all gateways",
+            ));
         }
 
         let cause = match () {

@@ -135,10 +135,10 @@ impl Consul {
     }
 }
 
-/// VictoriaMetrics names itself. Prometheus sends Go's default user agent, but always waits for two minutes.
+/// Prometheus and VictoriaMetrics send Go's default user agent, the latter since 1.86. But each waits for a peculiar time.
 fn is_scraper(headers: &HeaderMap, params: &Params) -> bool {
     let agent = headers.get(USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    agent.starts_with("vm_promscrape") || params.get("wait") == Some("120000ms")
+    agent.starts_with("vm_promscrape") || matches!(params.get("wait"), Some("120000ms" | "525s"))
 }
 
 async fn read(call: &Call<'_>, path: &str) -> Option<Result<Response>> {

@@ -2,8 +2,10 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 
 use kenger_api::adapter::View;
+use kenger_cluster::state::NodeRecord;
 use kenger_types::{NamespaceName, Revision};
 use parking_lot::Mutex;
 
@@ -20,17 +22,27 @@ pub(super) enum Scope<'a> {
 }
 
 impl Scope<'_> {
-    /// Returns the revisions of its records; `None` if they depend on the caller's rights.
-    fn revisions(self, view: &View) -> Option<Vec<Revision>> {
+    /// Returns a hash of its records' revisions; `None` if they depend on the caller's rights.
+    fn content(self, view: &View, hasher: &RandomState) -> Option<u64> {
         match self {
             Self::Nodes(ns) => {
-                let Some(namespace) = view.namespace(ns?).ok()? else { return Some(Vec::new()) };
-                let nodes = view.nodes(namespace).chain(view.expired_nodes(namespace));
-                Some(nodes.map(|node| node.mod_revision).chain([namespace.mod_revision]).collect())
+                let Some(namespace) = view.namespace(ns?).ok()? else { return Some(0) };
+                // A node keeps its revision when it expires.
+                let revision = |node: &Arc<NodeRecord>| (node.id, node.mod_revision);
+                let nodes: Vec<_> = view.nodes(namespace).map(revision).collect();
+                let expired: Vec<_> = view.expired_nodes(namespace).map(revision).collect();
+                Some(hasher.hash_one((
+                    namespace.mod_revision,
+                    view.policy_revision(namespace),
+                    nodes,
+                    expired,
+                )))
             }
             Self::Keys(prefix) => {
                 let prefix = prefix.parse().ok().filter(|prefix| view.config(prefix).is_ok())?;
-                Some(view.configs(&prefix).ok()?.iter().map(|record| record.mod_revision).collect())
+                let revisions: Vec<_> =
+                    view.configs(&prefix).ok()?.iter().map(|it| it.mod_revision).collect();
+                Some(hasher.hash_one(revisions))
             }
         }
     }
@@ -46,8 +58,8 @@ pub(super) struct Changes {
 impl Changes {
     /// Returns an index that stays the same while the scope does. With `at_least`, members converge on a client's index.
     pub(super) fn index(&self, scope: Scope<'_>, view: &View, at_least: Revision) -> Revision {
-        let Some(revisions) = scope.revisions(view) else { return view.revision() };
-        let current = (self.hasher.hash_one(revisions), view.revision());
+        let Some(content) = scope.content(view, &self.hasher) else { return view.revision() };
+        let current = (content, view.revision());
 
         let mut seen = self.seen.lock();
         if seen.len() >= SCOPES_MAX {

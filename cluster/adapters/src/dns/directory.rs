@@ -118,5 +118,6 @@ fn candidate(node: &Node) -> Candidate<'_> {
         version: node.metadata.version().unwrap_or_default(),
         weight: node.weight,
         is_online: node.status == NodeStatus::Online,
+        is_unhealthy: node.unhealthy,
     }
 }

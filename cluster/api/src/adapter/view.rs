@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use kenger_cluster::state::{ConfigRecord, NamespaceRecord, NodeRecord, State};
 use kenger_types::api::NodeAddress;
+use kenger_types::policy::Policy;
+use kenger_types::resource::ResourceKey;
 use kenger_types::standing::Standings;
 use kenger_types::{ApiError, ConfigKey, ErrorCode, NamespaceId, NamespaceName, Revision};
 
@@ -45,6 +47,12 @@ impl View {
 
     pub fn standings(&self, namespace: &NamespaceRecord) -> Standings {
         self.state.standings(namespace)
+    }
+
+    /// Returns the revision of a namespace's policy, on which its standings depend.
+    pub fn policy_revision(&self, namespace: &NamespaceRecord) -> Option<Revision> {
+        let key = ResourceKey::of::<Policy>(namespace.name.as_str()).ok()?;
+        Some(self.state.resource_record(&key)?.mod_revision)
     }
 
     /// Returns the registered nodes of a namespace, ordered by host and port.

@@ -1,6 +1,6 @@
 //! Lists and changes the resources of all public kinds.
 
-use kenger_cluster::state::{Command, Output, ResourceRecord, ResourceWrite};
+use kenger_cluster::state::{Command, Output, ResourceRecord, ResourceWrite, Schema};
 use kenger_types::api::{ResourceBatch, ResourceBatchResult, ResourceDelete, ResourcePut};
 use kenger_types::limits::{RESOURCE_BATCH_MAX_BYTES, RESOURCE_BATCH_MAX_WRITES};
 use kenger_types::policy::Policy;
@@ -65,6 +65,10 @@ pub(crate) async fn batch(
     Change { request, mut terms }: Change<ResourceBatch>,
 ) -> Result<At<Reviewed<ResourceBatchResult>>> {
     let writes = checked_writes(caller, &request)?;
+    if writes.iter().any(is_policy_of_v10) && !api.member().supports(Schema::V10).await {
+        let message = "health.gateways_only needs release 0.14 on all members; finish the upgrade first";
+        return Err(HttpError::new(ErrorCode::Conflict, message));
+    }
 
     // A script may move a route before the first deployment of its new service.
     let confirmed =
@@ -99,6 +103,13 @@ fn checked_writes(caller: &Caller, batch: &ResourceBatch) -> Result<Vec<Resource
     }
     check_size(writes.iter().map(size).sum(), RESOURCE_BATCH_MAX_BYTES, "bytes")?;
     Ok(writes)
+}
+
+/// Earlier members would treat such a policy as missing.
+fn is_policy_of_v10(write: &ResourceWrite) -> bool {
+    let policy = write.spec.as_ref().filter(|_| write.key.kind.as_str() == Policy::NAME);
+    policy
+        .is_some_and(|spec| spec.decode::<Policy>().is_ok_and(|policy| policy.health.gateways_only.is_some()))
 }
 
 fn is_auto_rollout_policy(record: &ResourceRecord) -> bool {

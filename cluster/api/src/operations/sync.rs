@@ -104,13 +104,14 @@ pub(crate) async fn changed_since(api: &Api, since: Revision, filter: &FeedFilte
     // One revision may wake thousands of polls.
     read_pool::enter().await;
 
-    let mut subscription = api.member().subscribe(Some(since), filter.clone());
+    let mut subscription = api.member().subscribe(Some(since), filter.clone().for_lookups());
     let changed = async {
         loop {
             match subscription.next().await {
                 Ok(FeedItem::UpToDate(_)) => {}
-                // Only the configuration has changed.
-                Ok(FeedItem::Event(event)) if event.changes.is_empty() && !filter.is_config() => {}
+                // Only the configuration or a route has changed.
+                Ok(FeedItem::Event(event))
+                    if event.changed_lookups().next().is_none() && !filter.is_config() => {}
                 Ok(FeedItem::Event(_) | FeedItem::Snapshot(_)) | Err(_) => return,
             }
         }

@@ -1,4 +1,4 @@
-//! Commands by which the leader reports that heartbeats of nodes have stopped or returned.
+//! Commands by which the leader reports that heartbeats of nodes have stopped or returned, and that nodes fail their checks.
 
 use std::sync::Arc;
 
@@ -17,7 +17,11 @@ impl Transition<'_> {
         let (mut marked, mut deleted) = (0, 0);
         for seen in offline {
             if let Some(before) = self.find_unchanged(seen, NodeStatus::Online) {
-                let after = NodeRecord { status: NodeStatus::Offline, ..NodeRecord::clone(&before) };
+                let after = NodeRecord {
+                    status: NodeStatus::Offline,
+                    is_unhealthy: false,
+                    ..NodeRecord::clone(&before)
+                };
                 self.put_node(Some(&before), after, NodeCause::Expired);
                 self.leases.push(LeaseEffect::Offline { id: seen.id, epoch: seen.epoch });
                 marked += 1;
@@ -43,6 +47,26 @@ impl Transition<'_> {
             }
         }
         Output::Returned(returned)
+    }
+
+    pub(super) fn mark_health(&mut self, unhealthy: &[NodeEpoch], healthy: &[NodeId]) -> Output {
+        for seen in unhealthy {
+            let node = self.state.node_by_id(seen.id);
+            if node.is_some_and(|node| node.epoch == seen.epoch && node.status == NodeStatus::Online) {
+                self.set_unhealthy(seen.id, true);
+            }
+        }
+        for id in healthy {
+            self.set_unhealthy(*id, false);
+        }
+        Output::Upgraded(self.state.schema)
+    }
+
+    fn set_unhealthy(&mut self, id: NodeId, is_unhealthy: bool) {
+        if let Some(before) = self.state.node_by_id(id).cloned() {
+            let after = NodeRecord { is_unhealthy, ..NodeRecord::clone(&before) };
+            self.put_node(Some(&before), after, NodeCause::Updated);
+        }
     }
 
     /// Writes a node that has registered or returned: it is online, in a new epoch, with a full time to live.

@@ -81,6 +81,7 @@ impl Transition<'_> {
             Command::DeleteNode { id, if_revision } => self.delete_node(*id, *if_revision),
             Command::Expire { offline, delete } => Ok(self.expire(offline, delete)),
             Command::Return { nodes } => Ok(self.bring_back(nodes)),
+            Command::MarkHealth { unhealthy, healthy } => Ok(self.mark_health(unhealthy, healthy)),
             Command::Upgrade { schema } => Ok(self.upgrade(*schema)),
             Command::ReplaceCluster { cluster_id } => Ok(self.replace_cluster(*cluster_id)),
             Command::Drain { key, is_draining, if_revision } => self.drain(key, *is_draining, *if_revision),

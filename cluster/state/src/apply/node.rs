@@ -52,6 +52,7 @@ impl Transition<'_> {
         };
         spec.apply_to(&mut node);
         node.is_draining = false;
+        node.is_unhealthy = false;
         let node = self.put_online(before.as_deref(), node, NodeCause::Registered);
         Ok(Output::Node(node))
     }

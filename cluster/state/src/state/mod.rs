@@ -81,6 +81,7 @@ struct NamespaceEntry {
 struct Counts {
     nodes: u64,
     online: u64,
+    unhealthy: u64,
     operator_weights: u64,
     metadata_bytes: u64,
     digest: FeedDigest,
@@ -91,12 +92,14 @@ impl Counts {
         let online = u64::from(node.status == NodeStatus::Online);
         let digest = FeedDigest::of_node(node.id, node.mod_revision);
         let operator_weights = u64::from(node.has_operator_weight());
-        Self { nodes: 1, online, operator_weights, metadata_bytes: node.metadata_bytes(), digest }
+        let unhealthy = u64::from(node.is_unhealthy);
+        Self { nodes: 1, online, unhealthy, operator_weights, metadata_bytes: node.metadata_bytes(), digest }
     }
 
     fn replace(&mut self, before: Self, after: Self) {
         self.nodes = self.nodes + after.nodes - before.nodes;
         self.online = self.online + after.online - before.online;
+        self.unhealthy = self.unhealthy + after.unhealthy - before.unhealthy;
         self.operator_weights = self.operator_weights + after.operator_weights - before.operator_weights;
         self.metadata_bytes = self.metadata_bytes + after.metadata_bytes - before.metadata_bytes;
         self.digest = self.digest.plus(after.digest).minus(before.digest);
@@ -393,6 +396,12 @@ impl State {
     pub fn has_operator_weights(&self, id: NamespaceId) -> bool {
         self.namespaces.get(&id).is_some_and(|entry| entry.counts.operator_weights > 0)
             || self.departed.operator_weights(id) > 0
+    }
+
+    /// Returns the namespaces that have an unhealthy node; in O(1) if there are none.
+    pub fn namespaces_with_unhealthy_nodes(&self) -> impl Iterator<Item = &Arc<NamespaceRecord>> {
+        let entries = (self.total.unhealthy > 0).then(|| self.namespaces.values()).into_iter().flatten();
+        entries.filter(|entry| entry.counts.unhealthy > 0).map(|entry| &entry.record)
     }
 
     /// Returns the number of all nodes and how many of them are online, in O(1).

@@ -191,6 +191,10 @@ fn command(name: &str, from: &mut Arguments<'_>) -> Command {
         "delete-node" => Command::DeleteNode { id: node_id(from.position(0)), if_revision },
         "displace" => Command::Displace { id: node_id(from.position(0)), if_revision: if_revision.unwrap() },
         "expire" => Command::Expire { offline: from.epochs("offline"), delete: from.epochs("delete") },
+        "mark-health" => Command::MarkHealth {
+            unhealthy: from.epochs("unhealthy"),
+            healthy: from.positional.iter().map(|id| node_id(id)).collect(),
+        },
         "upgrade" => Command::Upgrade {
             schema: from.named("schema").and_then(Schema::from_number).unwrap_or(Schema::NEWEST),
         },

@@ -178,12 +178,13 @@ fn static_mark(is_static: bool) -> &'static str {
 
 fn node_view(node: &Node) -> String {
     format!(
-        "#{} {} {} weight={} registered={}{}{}{}{}{} created={} updated={} rev={}",
+        "#{} {} {} weight={} registered={}{}{}{}{}{}{} created={} updated={} rev={}",
         node.id,
         place(&node.ns, &node.host, node.port),
         node.status,
         node.weight,
         node.registered_weight,
+        if node.unhealthy { " unhealthy" } else { "" },
         given("draining", node.draining_weight),
         given("health", node.health_path.as_ref()),
         given("ttl", node.ttl_seconds),

@@ -12,11 +12,11 @@ use http::header::{CONTENT_TYPE, TE};
 use http::response::Parts;
 use http::uri::Scheme;
 use http::{HeaderMap, HeaderValue, Method, Uri};
+use kenger_types::outcome::{OUTCOME_HEADER, is_marked_failed};
 use tokio::task::JoinSet;
 
 use super::{BodyReader, Call, Io, Request, Response};
 use crate::config::UpstreamConfig;
-use crate::fault::{OUTCOME_HEADER, is_marked_failed};
 use crate::proxy::{grpc, to_http2_request};
 
 pub(super) struct Reader {

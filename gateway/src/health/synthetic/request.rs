@@ -7,19 +7,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kenger_judge::Attempt;
+use kenger_outbound::check::{GrpcHealth, grpc_request_body};
 use kenger_types::HealthPath;
 use kenger_types::outcome::Outcome;
 use kenger_types::policy::{GrpcService, Protocol};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::forwarding::Forwarding;
+use crate::config::GRPC_CHECK_PATH;
 use crate::config::{Timeouts, UpstreamConfig};
 use crate::dial::Dialer;
 use crate::fault::is_html_for_asset;
-use crate::grpc_health::{self, GrpcHealth};
 use crate::health::client::{Call, Connection, Request, Response};
 use crate::proxy::grpc;
-use crate::routing::{Endpoint, final_outcome};
+use crate::routing::Endpoint;
 
 /// A longer body counts as complete.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -28,8 +29,8 @@ const STREAM_DURATION_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the call that checks `path` on a gRPC server. `service` is that of the policy's health check.
 pub(super) fn grpc_call(path: &HealthPath, service: Option<&GrpcService>) -> Call {
-    let is_health_check = *path == *grpc_health::PATH;
-    let body = grpc_health::request_body(service.filter(|_| is_health_check));
+    let is_health_check = *path == *GRPC_CHECK_PATH;
+    let body = grpc_request_body(service.filter(|_| is_health_check).map_or("", GrpcService::as_str));
     Call { path: path.clone(), body, is_required: is_health_check || service.is_some() }
 }
 
@@ -166,7 +167,7 @@ impl<'a> Check<'a> {
 
     fn end(&mut self, transfer: Outcome) -> (Outcome, Duration) {
         self.end_silence();
-        *self.end.insert((final_outcome(self.status, transfer), self.began.elapsed()))
+        *self.end.insert((Outcome::of_request(self.status, transfer), self.began.elapsed()))
     }
 
     fn end_silence(&mut self) {
@@ -235,7 +236,7 @@ impl<'a> Check<'a> {
     }
 
     fn call_outcome(&self, status: Option<u8>, body: &[u8]) -> Outcome {
-        if self.request.call.as_ref().is_some_and(|call| call.path == *grpc_health::PATH)
+        if self.request.call.as_ref().is_some_and(|call| call.path == *GRPC_CHECK_PATH)
             && GrpcHealth::of_reply(status, body) != GrpcHealth::Serving
         {
             return Outcome::ServerError;

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::form::is_sent_back;
 use crate::head::RequestHead;
 use crate::proxy::dispatch::{Destination, ResponseTimeout};
-use crate::routing::{Endpoint, TrafficCounters, VersionSlot, final_outcome};
+use crate::routing::{Endpoint, TrafficCounters, VersionSlot};
 
 /// A shorter silence is recorded only when it ends, so that fast requests set no timer.
 pub(super) const SILENCE_TIMER_MIN: Duration = Duration::from_millis(250);
@@ -124,7 +124,7 @@ impl AttemptOutcome {
         }
     }
 
-    /// Counts the outcome; later calls have no effect. See [`final_outcome`] for `transfer`.
+    /// Counts the outcome; later calls have no effect. See [`Outcome::of_request`] for `transfer`.
     pub(super) fn finish(&self, transfer: Outcome, endpoint: &Endpoint) {
         if self.is_finished.replace(true) {
             return;
@@ -162,7 +162,7 @@ impl AttemptOutcome {
     }
 
     fn judge(&self, transfer: Outcome) -> Option<Outcome> {
-        let outcome = final_outcome(self.status.get(), transfer);
+        let outcome = Outcome::of_request(self.status.get(), transfer);
         (outcome != Outcome::Abandoned || !self.account.is_untimed()).then_some(outcome)
     }
 }

@@ -1,6 +1,6 @@
 //! Checks the parser of gRPC health replies.
 
-use crate::grpc_health::GrpcHealth;
+use kenger_outbound::check::GrpcHealth;
 
 fn framed(parts: &[&[u8]]) -> Vec<u8> {
     let message = parts.concat();

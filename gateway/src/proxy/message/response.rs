@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use httparse::{EMPTY_HEADER, Header, ParserConfig, Status};
+use kenger_types::outcome::{self, OUTCOME_HEADER};
 
 use super::body::{Body, Encoding, Framing};
 use super::field::{ConnectionOptions, Field, content_length, elements};
@@ -13,7 +14,6 @@ use super::node_urls::is_url_field;
 use super::request::{ResponseRules, USUAL_LINES_MAX};
 use crate::clock::http_date;
 use crate::config::UpstreamConfig;
-use crate::fault::{self, OUTCOME_HEADER};
 use crate::head::push_line;
 
 const SWITCHING_PROTOCOLS: u16 = 101;
@@ -210,7 +210,7 @@ impl<'a> Facts<'a> {
                     all_fit.then_some(()).ok_or(BadResponse)?;
                 }
                 _ if name.eq_ignore_ascii_case(OUTCOME_HEADER) => {
-                    is_marked_failed |= fault::is_marked_failed(value);
+                    is_marked_failed |= outcome::is_marked_failed(value);
                 }
                 _ => has_url |= is_url_field(name.as_bytes()),
             }

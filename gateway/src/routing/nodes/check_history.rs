@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use kenger_outbound::check::GrpcHealth;
 use kenger_types::HealthPath;
 use kenger_types::policy::Protocol;
 use kenger_types::reason::{self, Reason};
@@ -11,7 +12,6 @@ use kenger_types::reason::{self, Reason};
 use super::endpoint::is_remote_error;
 use crate::config::HealthConfig;
 use crate::dial::BarredAddress;
-use crate::grpc_health::GrpcHealth;
 
 /// The result of one health check.
 #[derive(Debug, Clone, PartialEq, Eq)]

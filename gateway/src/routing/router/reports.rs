@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use kenger_types::gateway::{DrainingNode, IneffectiveCheck, NamespaceTraffic, NodeUse};
+use kenger_types::gateway::{DrainingNode, HealthVotes, IneffectiveCheck, NamespaceTraffic, NodeUse};
 use kenger_types::step_report::StepReport;
 use kenger_types::{NamespaceName, NodeId, Reason};
 
@@ -31,6 +31,16 @@ impl Router {
         let mut lost = interleave(self.lock().namespaces.values().map(ServedNamespace::lost_nodes));
         lost.truncate(limit);
         lost
+    }
+
+    /// Returns the votes of the namespaces in which not all nodes pass, or `None` if the gateway checks no nodes.
+    pub(crate) fn votes(&self) -> Option<BTreeMap<NamespaceName, HealthVotes>> {
+        let state = self.lock();
+        let votes = state
+            .namespaces
+            .iter()
+            .filter_map(|(name, namespace)| Some((name.clone(), namespace.votes()?.clone())));
+        state.namespaces.shared.config.is_on.then(|| votes.collect())
     }
 
     /// Returns at most `limit` health checks that cannot detect a broken node.

@@ -2,6 +2,7 @@
 //! checks and the requests report about it.
 
 mod evidence;
+mod vote;
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -15,10 +16,11 @@ use kenger_types::gateway::{IneffectiveCheck, NodeUse};
 use kenger_types::metadata::UNHEALTHY_KEY;
 use kenger_types::reason::{self, Reason};
 use kenger_types::standing::Standing;
-use kenger_types::{HealthPath, Node, NodeStatus};
+use kenger_types::{HealthPath, Node, NodeStatus, Revision};
 use tokio::time::Instant;
 
 pub(crate) use self::evidence::Confirmation;
+pub(super) use self::vote::Vote;
 use super::decisions::Decisions;
 use super::identity::{Event, Identity};
 use super::selection::{Candidate, Health, Presence};
@@ -70,6 +72,7 @@ pub(super) struct TableInput {
     has_ended: bool,
     is_forgotten: bool,
     health: Health,
+    has_responded: bool,
     reports_failure: bool,
     is_ejected: bool,
     version: VersionKey,
@@ -116,6 +119,10 @@ pub(super) struct Target {
     passed_earlier: bool,
     /// No check has shown who is at the address since it was last interrupted.
     awaits_check: bool,
+    /// It has responded to a check since its last registration.
+    has_responded: bool,
+    /// See [`NodeRecord::registered_at`].
+    registered_at: Revision,
     /// When it last responded to a check, or else when it was added.
     checked_at: Instant,
     /// The state of the endpoint at the last call of [`Target::update_reachability`].
@@ -161,6 +168,8 @@ impl Target {
             history: CheckHistory::default(),
             passed_earlier: false,
             awaits_check: false,
+            has_responded: false,
+            registered_at: known.registered_at,
             checked_at: Instant::now(),
             reachability: endpoint.reachability(),
             reachability_since: Instant::now(),
@@ -192,6 +201,10 @@ impl Target {
             self.is_new = true;
             self.passed_earlier = false;
             self.outlier = OutlierState::default();
+        }
+        if self.node.id != known.node.id || self.registered_at < known.registered_at {
+            self.has_responded = false;
+            self.registered_at = known.registered_at;
         }
         if *path != self.path {
             // Results for the old path say nothing about the new one.
@@ -258,6 +271,7 @@ impl Target {
         }
         if has_responded {
             self.checked_at = now;
+            self.has_responded = true;
         }
         self.review_check(config);
         if self.health(strict) >= Health::Starting {
@@ -392,6 +406,7 @@ impl Target {
             has_ended: self.identity.has_ended(),
             is_forgotten: self.identity.is_forgotten(),
             health: self.health(strict),
+            has_responded: self.has_responded,
             reports_failure: self.reports_failure,
             is_ejected: self.is_ejected(),
             version: self.version,

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use kenger_judge::{Arm, Attempt, Client, Meter, PageTest};
-use kenger_types::outcome::Outcome;
 use kenger_types::rollout::Rollout;
 use kenger_types::rollout_options::RolloutOptions;
 
@@ -68,15 +67,4 @@ impl ActiveRollout {
 
 fn arm(side: Side) -> Arm {
     if side == Side::New { Arm::Canary } else { Arm::Stable }
-}
-
-/// Returns the outcome of a request from the status of its response, if any, and from how the `transfer` ended: `Success` if it is
-/// complete, `Abandoned` if the client left at any time, or the kind of failure.
-pub(crate) fn final_outcome(status: Option<u16>, transfer: Outcome) -> Outcome {
-    match (status.map(Outcome::of_status), transfer) {
-        (Some(Outcome::Success), Outcome::Abandoned) => Outcome::Interrupted,
-        (Some(class @ (Outcome::ClientError | Outcome::ServerError)), _)
-        | (Some(class), Outcome::Success | Outcome::Abandoned) => class,
-        (_, failure) => failure,
-    }
 }

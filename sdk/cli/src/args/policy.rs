@@ -117,6 +117,9 @@ struct HealthFlags {
     /// Percentage of healthy weight below which unhealthy nodes also receive requests
     #[arg(long, value_name = "PERCENT", value_parser = field(percent))]
     health_panic_percent: Option<Value>,
+    /// Let only gateways act on their checks; lookups also return the nodes that fail them
+    #[arg(long, switch = field(parse::boolean))]
+    health_gateways_only: Option<Value>,
 }
 
 #[derive(Debug, Args)]
@@ -225,6 +228,7 @@ impl PolicySetArgs {
             ("health", "rise", &health.health_rise),
             ("health", "fall", &health.health_fall),
             ("health", "panic_percent", &health.health_panic_percent),
+            ("health", "gateways_only", &health.health_gateways_only),
             ("timeouts", "connect", &timeouts.connect_timeout),
             ("timeouts", "response", &timeouts.response_timeout),
             ("timeouts", "tunnel_idle", &timeouts.tunnel_idle_timeout),

@@ -10,28 +10,25 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
-use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue, TRANSFER_ENCODING, USER_AGENT};
+use http_body_util::BodyExt;
+use hyper::header::{CONTENT_LENGTH, TRANSFER_ENCODING, USER_AGENT};
 use hyper::{Request, Response, Uri};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::Matcher;
-use hyper_util::rt::TokioIo;
 use kenger_tls::Verifier;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
-use tokio_util::task::AbortOnDropHandle;
 use tower::ServiceExt;
 use url::Url;
 
+use crate::check::{Connection, PROGRAM};
 use crate::network::{BoxStream, Network, Tcp};
 
 /// The rest of a longer response body is ignored.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 64 << 10;
 const URL_BYTES_MAX: usize = 4 << 10;
 const NO_HOST: &str = "the URL has no host";
-const PROGRAM: HeaderValue = HeaderValue::from_static(concat!("kenger/", env!("CARGO_PKG_VERSION")));
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -113,28 +110,12 @@ impl HttpClient {
         })
     }
 
-    /// Sends a request with an absolute URL over the caller's connection, without a timeout, and reads only the head of the
-    /// response. Dropping the second value closes the connection.
-    pub async fn send_over(
-        stream: BoxStream,
-        mut request: Request<Bytes>,
-    ) -> Result<(Response<Incoming>, impl Send), BoxError> {
-        let url = request.uri().clone();
-        request.headers_mut().entry(HOST).or_insert(url.authority().ok_or(NO_HOST)?.as_str().parse()?);
-        request.headers_mut().entry(USER_AGENT).or_insert(PROGRAM);
-        *request.uri_mut() = url.path_and_query().map_or("/", |target| target.as_str()).parse()?;
-
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        let connection = AbortOnDropHandle::new(tokio::spawn(connection));
-        Ok((sender.send_request(request.map(Full::new)).await?, connection))
-    }
-
     fn exchange(&self, mut request: Request<Bytes>) -> BoxFuture<'_, Result<Response<Vec<u8>>, BoxError>> {
         Box::pin(async move {
             request.headers_mut().insert(USER_AGENT, PROGRAM);
             let stream = self.connect(request.uri().host().ok_or(NO_HOST)?, request.uri().port_u16()).await?;
-            let (response, _connection) = Self::send_over(stream, request).await?;
-            let (mut head, mut incoming) = response.into_parts();
+            let mut connection = Connection::open(stream, false).await?;
+            let (mut head, mut incoming) = connection.send(request).await?.into_parts();
 
             // An error in the body does not undo the status. If only the end of the connection delimits the body, an error
             // means nothing: many servers close without TLS close_notify (RFC 9112, section 9.8).

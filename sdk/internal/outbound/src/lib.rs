@@ -1,7 +1,8 @@
-//! HTTP requests of members and gateways to the outside.
+//! HTTP requests to the outside, and health checks of nodes.
 //!
-//! Modules import each other in one direction: `network` ← `client` ← [`webhook`], `prometheus`.
+//! Modules import each other in one direction: `network` ← [`check`] ← `client` ← [`webhook`], `prometheus`.
 
+pub mod check;
 mod client;
 mod network;
 mod prometheus;

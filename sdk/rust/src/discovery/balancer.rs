@@ -2,7 +2,7 @@
 //!
 //! The Python SDK has the same rules; `sdk/contract/discovery/pick.json` tests both.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kenger_types::standing::{Standing, Standings};
@@ -31,7 +31,7 @@ struct Candidate<'a> {
 
 impl<'a> Candidate<'a> {
     fn new(node: &'a Arc<Node>, namespace: Option<&Namespace>, standings: &Standings) -> Self {
-        let version = node.metadata.version().unwrap_or_default();
+        let version = version(node);
         let shares = namespace.and_then(|namespace| namespace.split.as_ref()).map(|split| &split.shares);
 
         let (pool, share) = match shares.filter(|shares| shares.of(version) > Share::NONE) {
@@ -97,6 +97,9 @@ impl Balancer {
             .collect();
         let best = candidates.iter().map(|it| it.rank).min();
         candidates.retain(|it| Some(it.rank) == best);
+        let healthy: BTreeSet<_> =
+            candidates.iter().filter(|it| !it.node.unhealthy).map(|it| version(it.node)).collect();
+        candidates.retain(|it| !it.node.unhealthy || !healthy.contains(version(it.node)));
 
         let mut pools = BTreeMap::<_, Vec<_>>::new();
         for candidate in &candidates {
@@ -130,6 +133,22 @@ impl Balancer {
         let rest = Weighted::new(pool.iter().filter(|(_, node)| !is_excluded(node)));
         rest.pick(random()).map(|(node, _)| Arc::clone(node))
     }
+
+    /// Returns the node at a `point` from 0 to 1 among those that have the version of `node`, and are not excluded.
+    pub(super) fn pick_sibling(
+        &self,
+        node: &Node,
+        is_excluded: impl Fn(&Node) -> bool,
+        point: f64,
+    ) -> Option<Arc<Node>> {
+        let all = self.0.iter().flat_map(|(_, pool)| pool.iter());
+        let siblings = Weighted::new(all.filter(|(_, it)| version(it) == version(node) && !is_excluded(it)));
+        siblings.pick(point).map(|(node, _)| Arc::clone(node))
+    }
+}
+
+fn version(node: &Node) -> &str {
+    node.metadata.version().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -168,6 +187,7 @@ mod tests {
         node["metadata"] = given.get("version").map_or(json!({}), |version| json!({"version": version}));
         node["weight"] = json!(0);
         node[if given["draining"] == true { "draining_weight" } else { "weight" }] = given["weight"].clone();
+        node["unhealthy"] = json!(given["unhealthy"] == true);
         if given["offline"] == true {
             node["status"] = json!("offline");
         }

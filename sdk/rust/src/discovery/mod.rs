@@ -1,10 +1,13 @@
 //! Service discovery: a task follows the feed of one namespace, and callers pick nodes from its last state.
 //!
-//! This module uses `follow`, which uses `view`, which uses `balancer`. It also uses `call`.
+//! This module uses `follow`, which uses `view`, which uses `balancer`. It also uses `call`, which uses `counter`. Both `view` and `call` use
+//! `unreachable`.
 
 mod balancer;
 mod call;
+mod counter;
 mod follow;
+mod unreachable;
 mod view;
 
 use std::sync::Arc;
@@ -21,8 +24,9 @@ pub use call::Call;
 pub use view::NamespaceView;
 
 use crate::{Client, Error, Watch, WatchOptions};
-use call::CallCounter;
+use counter::CallCounter;
 use follow::{Follower, State};
+use unreachable::Unreachable;
 
 /// How long a new view waits for the current state. A failover takes up to three seconds, and the manual promises five.
 const PATIENCE: Duration = Duration::from_millis(4_500);
@@ -37,10 +41,16 @@ impl Client {
     /// # async fn example(client: kenger_sdk::Client) -> Result<(), Box<dyn std::error::Error>> {
     /// let payments = client.discover("payments".parse()?)?;
     /// payments.ready().await?;
-    /// let call = payments.call("POST").ok_or("payments has no node")?;
+    /// let mut call = payments.call("POST").ok_or("payments has no node")?;
     /// let url = format!("http://{}/charge", call.node().host.authority(call.node().port));
-    /// let response = reqwest::Client::new().post(url).send().await?;
-    /// call.finish(response.status().as_u16());
+    /// let response = reqwest::Client::new().post(url).send().await.inspect_err(|error| {
+    ///     if error.is_connect() {
+    ///         call.record_connect_error(error);
+    ///     }
+    /// })?;
+    /// call.record_response(response.status().as_u16(), response.headers());
+    /// let body = response.bytes().await?;
+    /// call.end();
     /// # Ok(())
     /// # }
     /// ```
@@ -66,7 +76,16 @@ impl Client {
         let stop = CancellationToken::new();
         let task = run(follower, [feed, stale], Arc::clone(&calls));
         tokio::spawn(stop.clone().run_until_cancelled_owned(task));
-        Ok(Discovery { state, usage, calls, timeout, fallback_at, _stop: Arc::new(stop.drop_guard()) })
+        let unreachable = Arc::default();
+        Ok(Discovery {
+            state,
+            usage,
+            calls,
+            unreachable,
+            timeout,
+            fallback_at,
+            _stop: Arc::new(stop.drop_guard()),
+        })
     }
 }
 
@@ -83,6 +102,7 @@ pub struct Discovery {
     state: Receiver<State>,
     usage: Sender<ViewUse>,
     calls: Arc<CallCounter>,
+    unreachable: Arc<Unreachable>,
     timeout: Duration,
     fallback_at: Instant,
     _stop: Arc<DropGuard>,
@@ -130,11 +150,12 @@ impl Discovery {
 
     /// Picks a node at random, by the split's shares and the nodes' weights. Does no IO.
     ///
+    /// An [unhealthy](Node::unhealthy) node, and one to which a call has just failed to connect, is picked only as its version's last.
     /// Draining nodes, offline nodes and [some held versions](kenger_types::standing::Standing) are fallbacks, in this order. A version
     /// that was rolled back is never picked. `None`: no other node has a weight, or the first state has not arrived.
     pub fn pick(&self) -> Option<Arc<Node>> {
         self.note_use(|known| ViewUse { picks: true, ..known });
-        self.view()?.pick()
+        self.view()?.pick(&[], &self.unreachable)
     }
 
     /// Picks a node as [`Discovery::pick`] does, for a call with this HTTP method. Does no IO.
@@ -144,7 +165,9 @@ impl Discovery {
     pub fn call(&self, method: &str) -> Option<Call> {
         self.note_use(|known| ViewUse { calls: true, ..known });
         let view = self.view()?;
-        Some(self.calls.begin(view.pick()?, method, view.active_rollout()))
+        let node = view.pick(&[], &self.unreachable)?;
+        let counted = self.calls.begin(&node, method, view.active_rollout());
+        Some(Call::new(node, counted, Arc::clone(&self.unreachable)))
     }
 
     /// Reports the latest calls now, and takes at most a second. A program that exits without this loses its last calls, often with
@@ -165,7 +188,7 @@ impl Discovery {
     pub fn pick_except(&self, excluded: &[Arc<Node>]) -> Option<Arc<Node>> {
         // A retry belongs to a call that was counted.
         self.note_use(|known| ViewUse { picks: known.picks || !known.calls, ..known });
-        self.view()?.pick_except(excluded)
+        self.view()?.pick(excluded, &self.unreachable)
     }
 
     /// Returns the last state; `None` before the first.

@@ -10,6 +10,7 @@ use kenger_types::standing::Standings;
 use kenger_types::{Namespace, Node, NodeId, Revision};
 
 use super::balancer::Balancer;
+use super::unreachable::Unreachable;
 
 /// A namespace and its nodes at one revision.
 #[derive(Debug)]
@@ -98,16 +99,24 @@ impl NamespaceView {
         self.namespace()?.rollout.as_deref().filter(|rollout| rollout.state.is_active())
     }
 
-    pub(super) fn pick(&self) -> Option<Arc<Node>> {
-        self.balancer.pick(fastrand::f64())
-    }
-
-    pub(super) fn pick_except(&self, excluded: &[Arc<Node>]) -> Option<Arc<Node>> {
+    pub(super) fn pick(&self, excluded: &[Arc<Node>], unreachable: &Unreachable) -> Option<Arc<Node>> {
         let is_excluded =
             |node: &Node| excluded.iter().any(|it| it.host == node.host && it.port == node.port);
-        self.balancer.pick_except(is_excluded, fastrand::f64).or_else(|| {
+        let pick_from = |balancer: &Balancer| {
+            let node = match excluded {
+                [] => balancer.pick(fastrand::f64())?,
+                _ => balancer.pick_except(is_excluded, fastrand::f64)?,
+            };
+            if unreachable.admits(&node) {
+                return Some(node);
+            }
+            let is_avoided = |other: &Node| is_excluded(other) || unreachable.has_failed(other);
+            Some(balancer.pick_sibling(&node, is_avoided, fastrand::f64()).unwrap_or(node))
+        };
+
+        pick_from(&self.balancer).or_else(|| {
             let others = self.nodes().filter(|node| !is_excluded(node));
-            Balancer::new(self.namespace(), &self.standings, others).pick(fastrand::f64())
+            pick_from(&Balancer::new(self.namespace(), &self.standings, others))
         })
     }
 }

@@ -87,6 +87,9 @@ pub struct HealthPolicy {
     /// The percentage of healthy weight below which unhealthy nodes also receive requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub panic_percent: Option<u16>,
+    /// Only gateways act on their checks: no node is marked as unhealthy for lookups. Since release 0.14.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gateways_only: Option<bool>,
 }
 
 /// Overrides the timeouts of gateways. None of them can be zero.

@@ -27,7 +27,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("kenger-process", &[]),
     ("kenger-manifest", &["kenger-types"]),
     ("kenger-tls", &["kenger-types"]),
-    ("kenger-outbound", &["kenger-net", "kenger-tls", "kenger-types"]),
+    ("kenger-outbound", &["kenger-grpc", "kenger-net", "kenger-tls", "kenger-types"]),
     ("kenger-judge", &["kenger-types", "kenger-mutant"]),
     ("kenger-state", &["kenger-types", "kenger-mutant"]),
     (
@@ -89,7 +89,15 @@ const GRAPH: &[(&str, &[&str])] = &[
     ),
     (
         DEPLOY,
-        &["kenger-atomic-file", "kenger-judge", "kenger-net", "kenger-sdk", "kenger-types", "kengerctl"],
+        &[
+            "kenger-atomic-file",
+            "kenger-judge",
+            "kenger-net",
+            "kenger-outbound",
+            "kenger-sdk",
+            "kenger-types",
+            "kengerctl",
+        ],
     ),
     (HARNESS, &["kenger-types", "kenger-mutant", TESTKIT]),
     ("jepsen-tests", &[HARNESS, "kenger-types", "kenger-mutant"]),

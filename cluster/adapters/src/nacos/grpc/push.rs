@@ -214,7 +214,7 @@ impl Subscribers {
         tokio::join!(
             push,
             self.note_callers(&registry),
-            self.collect(&registry, FeedFilter::all()),
+            self.collect(&registry, FeedFilter::all().for_lookups()),
             self.collect(&registry, FeedFilter::config())
         );
     }
@@ -270,10 +270,7 @@ impl Subscribers {
                 loop {
                     match feed.next().await {
                         Ok(FeedItem::Event(event)) => {
-                            let namespaces = event
-                                .changes
-                                .iter()
-                                .map(|change| Topic::Namespace(change.namespace().clone()));
+                            let namespaces = event.changed_lookups().cloned().map(Topic::Namespace);
                             let key =
                                 event.config.iter().map(|effect| Topic::Config(effect.record().key.clone()));
                             self.mark(namespaces.chain(key));

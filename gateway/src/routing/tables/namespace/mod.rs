@@ -1,7 +1,7 @@
 //! A namespace that the gateway serves: its nodes, and the table that is built from them.
 //!
 //! This file applies the changes of the registry, and [`targets`] those of single nodes. [`checks`], [`doubts`] and [`ejections`] add
-//! what the gateway observes, [`rebuild`] makes a table of both, and [`reports`] only reads.
+//! what the gateway observes, [`rebuild`] makes a table of both, and [`reports`] describes it.
 
 mod checks;
 mod doubts;
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use kenger_types::gateway::IneffectiveCheck;
+use kenger_types::gateway::{HealthVotes, IneffectiveCheck};
 use kenger_types::policy::{BalancePolicy, Policy};
 use kenger_types::reason::{self, Reason};
 use kenger_types::resource::Resource;
@@ -90,6 +90,8 @@ pub(in crate::routing) struct ServedNamespace {
     strict_versions: StrictVersions,
     /// The checks that nodes of the other versions pass with an unexpected status.
     ineffective_checks: BTreeSet<IneffectiveCheck>,
+    /// The votes on the nodes when the table was built.
+    votes: HealthVotes,
     /// The table must be rebuilt.
     needs_rebuild: bool,
     has_logged_stretch: bool,
@@ -132,6 +134,7 @@ impl ServedNamespace {
             claimed: 0,
             strict_versions: StrictVersions::new(),
             ineffective_checks: BTreeSet::new(),
+            votes: HealthVotes::default(),
             needs_rebuild: false,
             has_logged_stretch: false,
             rebuild_at: None,

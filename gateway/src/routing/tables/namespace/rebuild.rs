@@ -50,6 +50,7 @@ impl ServedNamespace {
         self.rebuild_at = None;
         let have_doubts_changed = self.review_doubts(claims);
         self.strict_versions = self.targets.values().filter_map(Target::strict_version).collect();
+        let have_votes_changed = self.health.is_on && self.update_votes();
         let strict = &self.strict_versions;
         let config = &self.health;
         // Nodes that begin to serve together need no protection from each other.
@@ -101,6 +102,7 @@ impl ServedNamespace {
             has_removed_endpoint: false,
             needs_draining_node: false,
             have_doubts_changed,
+            have_votes_changed,
             changed: 0,
             logged: Vec::new(),
             ignores_split: None,
@@ -210,6 +212,7 @@ fn verdicts(table: &Table, candidates: &[Candidate<'_>]) -> Vec<Verdict> {
 
 /// The effects of a new table.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the effects are independent")]
 pub(in crate::routing) struct TableUpdate {
     namespace: NamespaceName,
     /// An endpoint is in no table any more.
@@ -217,6 +220,7 @@ pub(in crate::routing) struct TableUpdate {
     /// A draining node begins to serve.
     pub(in crate::routing) needs_draining_node: bool,
     pub(in crate::routing) have_doubts_changed: bool,
+    pub(in crate::routing) have_votes_changed: bool,
     /// The number of nodes that have become healthy or unhealthy.
     changed: usize,
     /// The first [`LOGGED_MAX`] of them.

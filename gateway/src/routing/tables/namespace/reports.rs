@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use kenger_types::gateway::{DrainingNode, IneffectiveCheck, NamespaceTraffic, NodeUse};
+use kenger_types::gateway::{DrainingNode, HealthVotes, IneffectiveCheck, NamespaceTraffic, NodeUse};
 use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::Rollout;
 use kenger_types::step_report::{StepReport, VersionHealth};
-use kenger_types::{HealthPath, NodeId, ServiceVersion};
+use kenger_types::{HealthPath, NodeId, NodeStatus, ServiceVersion};
 
 use super::ServedNamespace;
 use crate::clock::{unix_now, unix_seconds};
 use crate::routing::nodes::endpoint::{Address, Endpoint};
-use crate::routing::tables::target::{NodeHealth, Target};
+use crate::routing::tables::target::{NodeHealth, Target, Vote};
 
 /// Untested paths are watched for this long after a rollout.
 const WATCH_SECONDS: u32 = 3_600;
@@ -52,6 +52,31 @@ impl ServedNamespace {
         self.nodes().filter(|(_, best)| best.seems_gone()).map(|(_, best)| best.node.id)
     }
 
+    /// Returns its votes, unless all nodes pass.
+    pub(in crate::routing) fn votes(&self) -> Option<&HealthVotes> {
+        Some(&self.votes).filter(|votes| !votes.is_empty())
+    }
+
+    /// Votes on the online nodes again. Returns whether the leader must hear of it.
+    pub(super) fn update_votes(&mut self) -> bool {
+        let mut votes = HealthVotes::default();
+        votes.panic_percent = self.health.panic_percent;
+        for (address, best) in self.nodes().filter(|(_, best)| best.node.status == NodeStatus::Online) {
+            let vote = match best.vote(&self.strict_versions) {
+                Vote::Passes => continue,
+                _ => self.targets_of(address).map(|target| target.vote(&self.strict_versions)).min(),
+            };
+            match vote {
+                Some(Vote::Fails) => votes.failing.insert(best.node.id),
+                Some(Vote::Abstains) => votes.abstaining.insert(best.node.id),
+                Some(Vote::Passes) | None => continue,
+            };
+        }
+
+        let before = std::mem::replace(&mut self.votes, votes);
+        self.votes() != Some(&before).filter(|votes| !votes.is_empty())
+    }
+
     /// Returns the requests since the start, by the version of the nodes.
     pub(in crate::routing) fn traffic(&self) -> NamespaceTraffic {
         self.versions.traffic(&self.table.traffic)
@@ -60,6 +85,10 @@ impl ServedNamespace {
     /// Returns the outcomes of the active rollout's requests.
     pub(in crate::routing) fn step_report(&self) -> Option<StepReport> {
         let step = self.step.as_ref()?;
+        // The leader must recognize the requests of monitors for it.
+        if let Some(target) = self.targets.values().next() {
+            self.table.history.lock().names.publish(target.path.as_str());
+        }
         let mut report = step.report(&self.table.history);
         report.canary_health = self.version_health(&step.active.rollout.to);
         report.stable_health = self.version_health(&step.active.rollout.from);

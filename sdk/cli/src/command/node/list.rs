@@ -180,6 +180,7 @@ fn row(node: &Node, now: Timestamp) -> Vec<String> {
         match node.draining_weight {
             Some(_) => "draining".to_owned(),
             None if node.not_serving && node.status == NodeStatus::Online => "not serving".to_owned(),
+            None if node.unhealthy => "unhealthy".to_owned(),
             None if node.held && node.status == NodeStatus::Online => "standby".to_owned(),
             None => node.status.to_string(),
         },

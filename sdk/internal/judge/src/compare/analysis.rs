@@ -97,7 +97,7 @@ impl Analysis {
         }
 
         self.warm_up_seconds = warm_up_seconds;
-        self.find_gaps(options);
+        self.find_gaps(options, rollout.is_last_step());
     }
 
     /// Describes how the canary is worse, if it must be rolled back.
@@ -121,8 +121,8 @@ impl Analysis {
         self.strongest([(Signal::of(outcome), &Subject::Page(name.to_owned()))].into_iter())
     }
 
-    fn find_gaps(&mut self, options: &RolloutOptions) {
-        let mut gaps = gap::gaps(&self.ledger, options);
+    fn find_gaps(&mut self, options: &RolloutOptions, is_last_step: bool) {
+        let mut gaps = gap::gaps(&self.ledger, options, is_last_step);
         // On these paths, the canary is worse in a way that may be intended.
         for (signal, subject) in self.worse() {
             let kind_of_subject =

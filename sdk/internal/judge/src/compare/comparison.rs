@@ -5,7 +5,7 @@ use kenger_types::outcome::Counter;
 use crate::Arm;
 use crate::measure::ledger::Account;
 use crate::measure::rate::Rate;
-use crate::measure::signal::{Signal, successes};
+use crate::measure::signal::{Signal, confirmed_successes};
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Comparison {
@@ -46,7 +46,7 @@ impl Comparison {
             latest_canary: signal.rate(&latest.canary, Arm::Canary),
             latest_stable: signal.rate(&latest.stable, Arm::Stable),
             baseline: signal.rate(baseline, Arm::Stable),
-            successes: successes(&window.canary),
+            successes: confirmed_successes(&window.canary),
             confirmed: signal.retried(&window.canary, Counter::FailedOnCanaryOnly),
             latest_confirmed: signal.retried(&latest.canary, Counter::FailedOnCanaryOnly),
             shared: signal.retried(&window.canary, Counter::FailedOnBoth),

@@ -1,6 +1,7 @@
 //! Finds paths on which the canary has not yet done what the stable version does. A single request can be enough to hold a
 //! rollout, long before a statistical test could roll it back.
 
+use kenger_types::Share;
 use kenger_types::outcome::{Counter, Counts, Outcome};
 use kenger_types::rollout_options::{AllowedChange, RolloutOptions};
 use kenger_types::step_report::PageState;
@@ -10,6 +11,7 @@ use super::population::Populations;
 use super::relevance::{EQUAL_SHARE, FORM_REDIRECTS_MIN, relevant};
 use super::trend::WARM_UPS_MIN;
 use super::verdict::Subject;
+use crate::measure::calls::is_direct;
 use crate::measure::cohort::INDEPENDENT;
 use crate::measure::ledger::{Account, Arms, Ledger};
 use crate::measure::meter::OTHER_PATHS;
@@ -39,6 +41,12 @@ const DEGRADED_RATIO_MIN: f64 = 3.0;
 /// Standard deviations of that difference: if the stable version has no bad request on the path, and if it has.
 const DEGRADED_Z: f64 = 2.5;
 const DEGRADED_FLAKY_Z: f64 = 3.5;
+/// Standard deviations by which the canary must fail more direct calls. The lower value applies while the last step still has a
+/// reference: a hold there is the last chance, and more calls to the stable version end it if it is unfounded.
+const DIRECT_Z: f64 = 3.1;
+const DIRECT_LAST_CHANCE_Z: f64 = 1.0;
+/// The failures of direct calls are over after a run without any, in which this many were to be expected.
+const DIRECT_MISSING_FAILURES: f64 = 8.0;
 /// A page with fewer redirects may redirect only some users, such as those who are not logged in.
 const PAGE_REDIRECTS_MIN: f64 = 0.95;
 /// The canary has lost the redirects if it has less than this fraction of them.
@@ -120,7 +128,10 @@ impl Gap {
     }
 }
 
-pub(crate) fn gaps(ledger: &Ledger, options: &RolloutOptions) -> Vec<Gap> {
+pub(crate) fn gaps(ledger: &Ledger, options: &RolloutOptions, is_last_step: bool) -> Vec<Gap> {
+    let is_last_chance = is_last_step && ledger.share < Share::ALL;
+    let direct_z = if is_last_chance { DIRECT_LAST_CHANCE_Z } else { DIRECT_Z };
+
     let mut gaps = Vec::new();
     let mut inspect = |name: &String, account: &Account, subject: fn(String) -> Subject, chance_max| {
         if account.hangs_on_both()
@@ -133,6 +144,8 @@ pub(crate) fn gaps(ledger: &Ledger, options: &RolloutOptions) -> Vec<Gap> {
         let account = &*account.with_history();
         if let Some((kind, signal, chance)) = (Path { ledger, options, chance_max, account }).gap() {
             gaps.push(Gap::new(kind, subject(name.clone()), signal, chance < CERTAIN));
+        } else if is_direct(name) && fails_some_calls(account, direct_z) {
+            gaps.push(Gap::new(GapKind::Degraded, subject(name.clone()), Signal::SERVER_FAILURES, false));
         }
     };
     ledger.paths.iter().for_each(|(name, account)| inspect(name, account, Subject::Path, UNLIKELY));
@@ -145,6 +158,21 @@ pub(crate) fn gaps(ledger: &Ledger, options: &RolloutOptions) -> Vec<Gap> {
         gaps.push(Gap::new(GapKind::Changed, subject, Signal::Ended(Outcomes::ALL_BAD), is_certain));
     }
     gaps
+}
+
+/// Direct calls are counted only by method, so a rare path that always fails shows as a low rate. Returns whether the canary keeps
+/// failing calls at a rate that the stable version's count makes unlikely.
+fn fails_some_calls(account: &Account, z: f64) -> bool {
+    let signal = Signal::SERVER_FAILURES;
+    let canary = signal.rate(&account.reported.canary, Arm::Canary);
+    let stable = signal.rate(&account.reported.stable, Arm::Stable);
+
+    // Without the last failure, which ends the sample, the estimate is unbiased.
+    let earlier = Rate { bad: canary.bad - 1.0, total: canary.total - account.clean_run };
+    canary.bad >= DEGRADED_REQUESTS_MIN
+        && canary.fraction() > signal.tolerated(stable.fraction())
+        && canary.distance(stable) > z
+        && earlier.fraction() * account.clean_run < DIRECT_MISSING_FAILURES
 }
 
 struct Path<'a> {
@@ -362,7 +390,7 @@ mod tests {
         let mut ledger = Ledger::default();
         let account = ledger.checks.entry("/".to_owned()).or_default();
         account.reported = Arms { canary, stable: responses(5, 0, 0) };
-        gaps(&ledger, &RolloutOptions::default()).first().map(|gap| gap.kind)
+        gaps(&ledger, &RolloutOptions::default(), false).first().map(|gap| gap.kind)
     }
 
     #[test]

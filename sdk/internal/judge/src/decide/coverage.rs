@@ -139,7 +139,7 @@ pub fn regression(
     let mut ledger = Ledger::default();
     ledger.record(vec![(ProcessId(0), report)]);
     ledger.accept(&options.accepted);
-    let gap = gap::gaps(&ledger, options).into_iter().find(|gap| {
+    let gap = gap::gaps(&ledger, options, false).into_iter().find(|gap| {
         let responses = gap.subject.account(&ledger).map_or(0.0, |account| settled(&account.reported.canary));
         responses as u64 >= REJECTIONS_MIN || (gap.kind == GapKind::Failing && gap.signal.is_server_failure())
     })?;

@@ -45,12 +45,18 @@ pub(crate) struct Pace<'a> {
 impl Pace<'_> {
     /// Returns the finding and the verdict, and adds the paths that wait for an operator.
     pub(crate) fn weigh(&self, changed_paths: &mut BTreeSet<String>) -> (Finding, Reason) {
-        self.gap(changed_paths).or_else(|| self.doubt()).unwrap_or_else(|| {
-            match promotion::lack(&self.analysis.ledger, self.seen) {
+        let ledger = &self.analysis.ledger;
+        match self.gap(changed_paths).or_else(|| self.doubt()) {
+            // Only the members' memory has the sums of direct calls. The stored reason tells a leader that lacks them.
+            Some((Finding::Obstacle(reason), verdict)) if ledger.direct_calls().next().is_some() => {
+                (Finding::Obstacle(reason::by_direct_calls(reason)), verdict)
+            }
+            Some(held) => held,
+            None => match promotion::lack(ledger, self.seen) {
                 Some(lack) => self.wait_for(&lack),
                 None => self.proceed(),
-            }
-        })
+            },
+        }
     }
 
     /// Holds for the paths with the most serious kind of gap. Only those are named, so that nobody accepts a failure along with a move.
@@ -117,7 +123,7 @@ impl Pace<'_> {
                 hold(self.is_overdue() && !is_on_course, &reason)
             }
             Lack::Pages(_) => hold(self.is_overdue() && self.up_seconds > OVERTIME_MAX_SECONDS, &reason),
-            Lack::Service | Lack::Outcomes => hold(self.is_due(), &reason),
+            Lack::Service | Lack::Outcomes | Lack::Statuses => hold(self.is_due(), &reason),
             _ => hold(self.is_overdue(), &reason),
         };
         (finding, detail)
@@ -178,7 +184,7 @@ impl Pace<'_> {
             Some(Lack::Successes { counted, needed }) if age >= GRACE_SECONDS => {
                 (needed * u64::from(age)).checked_div(counted)?.try_into().ok()?
             }
-            Some(Lack::Outcomes) => return None,
+            Some(Lack::Outcomes | Lack::Statuses) => return None,
             Some(_) => begun.last().map_or(Some(0), |step| step.seconds)?,
             None => 0,
         };

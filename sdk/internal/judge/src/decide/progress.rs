@@ -27,6 +27,7 @@ pub(crate) fn explain(analysis: &Analysis, lack: &Lack, seen: &Observation<'_>) 
             return (reason, reason::needs_more_successes(summary, needed - counted));
         }
         Lack::Outcomes => (reason::unreported_calls(seen.name), summary),
+        Lack::Statuses => (reason::calls_without_status(seen.name), summary),
         Lack::Clients => (reason::few_clients(to), summary),
         Lack::Confidence => (reason::low_confidence(to, from), summary),
         Lack::Responses => (reason::many_in_flight(to), summary),

@@ -61,6 +61,8 @@ pub(crate) enum Lack {
     Clients,
     /// Only checks are seen, although direct callers use the service.
     Outcomes,
+    /// Most direct calls have no status.
+    Statuses,
     /// The confidence bound is still too high.
     Confidence,
     /// Too many requests are in flight.
@@ -125,8 +127,13 @@ pub(crate) fn lack(ledger: &Ledger, seen: &Observation<'_>) -> Option<Lack> {
     // It relies on health checks, which only gateways make.
     let quiet_ok = rollout.settings.quiet_ok && ledger.has_gateways();
     let is_waived = rollout.settings.quiet_ok || rollout.settings.manual || !options.queries.is_empty();
-    if seen.reports.has_unreported_calls && !ledger.has_clients() && !is_waived {
-        return Some(Lack::Outcomes);
+    let unconfirmed = |counts: &Counts| counts.get(Counter::Unconfirmed);
+    let lacks_statuses = ledger
+        .direct_calls()
+        .any(|it| unconfirmed(&it.reported.canary) + unconfirmed(&it.reported.stable) > 0);
+    let has_unseen_calls = seen.reports.has_unreported_calls || lacks_statuses;
+    if has_unseen_calls && !is_waived && !ledger.has_clients(&seen.health_paths) {
+        return Some(if lacks_statuses { Lack::Statuses } else { Lack::Outcomes });
     }
 
     match test.traffic() {
@@ -140,6 +147,11 @@ pub(crate) fn lack(ledger: &Ledger, seen: &Observation<'_>) -> Option<Lack> {
         }
         // More clients must not make a rollout slower than none.
         Some(Lack::Confidence) if is_auto && has_checks && test.looks_fine() => test.checks(),
+        Some(Lack::Successes { counted, needed })
+            if counted + unconfirmed(&ledger.total(|account| &account.window).canary) >= needed =>
+        {
+            Some(Lack::Statuses)
+        }
         lack => lack,
     }
 }

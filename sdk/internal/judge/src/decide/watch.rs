@@ -244,6 +244,10 @@ impl Watch {
             };
             return (finding, failure);
         }
+        if seen.reports.has_lost_calls {
+            let reason = reason::direct_calls_lost(to, seen.name);
+            return (Finding::Obstacle(reason.clone()), reason);
+        }
         if let Some(downtime) = self.downtime(seen) {
             let has_died = seen.rollout.step > 0 && seen.canary.is_empty();
             let finding = hold(has_died || self.down > GRACE_SECONDS, &downtime);
@@ -270,6 +274,7 @@ impl Watch {
                         Finding::Incomplete
                     }
                     None if seen.reports.is_canary_starting => Finding::Incomplete,
+                    None if seen.reports.canary_unreachable_seconds.is_some() => Finding::Incomplete,
                     None => finding,
                 }
             }
@@ -345,6 +350,9 @@ impl Watch {
         }
         if self.analysis.is_outage {
             return Some(reason::both_fail(to, from));
+        }
+        if seen.reports.canary_unreachable_seconds >= Some(GAP_SECONDS) {
+            return Some(reason::refuses_direct_calls(to));
         }
 
         let independent = &self.analysis.ledger.cohorts.get(&INDEPENDENT)?.reported;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use kenger_types::calls::{CallGroup, CallReport, Method};
 use kenger_types::outcome::{Counter, Counts, LATENCY_BOUNDS, Outcome};
+use kenger_types::reason::{self, Reason, code};
 use kenger_types::rollout::Rollout;
 use kenger_types::step_report::{CohortCounts, PathCounts, StepReport};
 use kenger_types::{NodeId, ProcessId, Revision};
@@ -24,6 +25,17 @@ const SILENT_SECONDS: u32 = 8;
 /// A process is remembered for this long after its last report, so that a retry counts once.
 const REMEMBERED_SECONDS: u32 = 30;
 
+/// A caller avoids a node for ten seconds after a failed connection. So the canary still has a dead node until none has failed for
+/// this long.
+const UNREACHABLE_MEMORY_SECONDS: u32 = 15;
+/// Ends the name under which the calls with one method are compared.
+const NAME_SUFFIX: &str = " (direct calls)";
+
+/// Returns whether this is the name of direct calls, rather than a path pattern.
+pub(crate) fn is_direct(name: &str) -> bool {
+    name.ends_with(NAME_SUFFIX)
+}
+
 /// The direct calls of one rollout. The leader sends it to the other members, so that the evidence outlasts a failover.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct CallLedger {
@@ -34,6 +46,9 @@ pub struct CallLedger {
     ended: Sums,
     processes: BTreeMap<ProcessId, Process>,
     startup: Startup,
+    /// The rollout has been blocked because of direct callers ever since this ledger began.
+    #[serde(default)]
+    is_inherited: bool,
 }
 
 /// Many programs register before they listen, and no health check keeps callers away meanwhile. So while the canary has a new node,
@@ -46,6 +61,9 @@ struct Startup {
     rerouted: Vec<CallGroup>,
     /// Some have not counted.
     has_excused: bool,
+    /// The looks since the first and the last of a series of those that count.
+    #[serde(default)]
+    unreachable: Option<(u32, u32)>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -72,7 +90,21 @@ impl CallLedger {
             ended: Sums::default(),
             processes: BTreeMap::new(),
             startup: Startup::default(),
+            is_inherited: true,
         }
+    }
+
+    /// Returns whether direct callers have blocked the rollout before this ledger began, as after a restart of all members. Must be
+    /// called once a second, with the reason of the block, if there is one.
+    pub fn inherits(&mut self, block: Option<&Reason>) -> bool {
+        let codes = [
+            code::by_direct_calls,
+            code::direct_calls_lost,
+            code::unreported_calls,
+            code::calls_without_status,
+        ];
+        self.is_inherited &= block.is_some_and(|block| codes.iter().any(|code| block.has(code)));
+        self.is_inherited
     }
 
     pub fn is_about(&self, rollout: &Rollout) -> bool {
@@ -105,9 +137,9 @@ impl CallLedger {
         let mut in_flight = Vec::new();
         for group in report.calls.iter().filter(|group| group.step <= rollout.step) {
             match group.outcome {
-                Some(_) if group.rerouted && group.version == Arm::Canary => {
-                    self.startup.rerouted.push(*group);
-                }
+                // A stopped node of the stable version must not excuse the failures of the canary.
+                Some(_) if group.rerouted && group.version == Arm::Stable => {}
+                Some(_) if group.rerouted => self.startup.rerouted.push(*group),
                 Some(_) => self.ended.add(group),
                 None => in_flight.push(*group),
             }
@@ -131,6 +163,7 @@ impl CallLedger {
         report.paths = sums.methods.into_values().collect();
         reports.calls = Some(report);
         reports.is_canary_starting = self.startup.has_excused;
+        reports.canary_unreachable_seconds = self.startup.unreachable.map(|(first, last)| first - last);
     }
 
     /// A server kills a worker whose call hangs, so such a call remains as abandoned. A younger one has probably just ended unreported.
@@ -164,7 +197,14 @@ impl Startup {
         let rerouted = std::mem::take(&mut self.rerouted);
         let is_starting = self.seconds_left > 0;
         self.has_excused = is_starting && (self.has_excused || !rerouted.is_empty());
-        if is_starting { Vec::new() } else { rerouted }
+        let counted = if is_starting { Vec::new() } else { rerouted };
+
+        let aged = self.unreachable.map(|(first, last)| (first.saturating_add(1), last + 1));
+        self.unreachable = match counted.is_empty() {
+            true => aged.filter(|(_, last)| *last <= UNREACHABLE_MEMORY_SECONDS),
+            false => Some((aged.map_or(0, |(first, _)| first), 0)),
+        };
+        counted
     }
 }
 
@@ -175,7 +215,7 @@ impl Sums {
 
         let path = self.methods.entry(group.method).or_insert_with(|| {
             let mut path = PathCounts::default();
-            path.pattern = format!("{} (direct calls)", group.method.as_str());
+            path.pattern = format!("{}{NAME_SUFFIX}", group.method.as_str());
             path
         });
         let (sum, statuses) = match group.version {
@@ -188,7 +228,10 @@ impl Sums {
         if let Some(outcome) =
             group.outcome.filter(|it| *it != Outcome::Success && group.version == Arm::Canary)
         {
-            add_detail(&mut path.details, outcome, group.status, INDEPENDENT as u8);
+            let detail = add_detail(&mut path.details, outcome, group.status, INDEPENDENT as u8);
+            if outcome == Outcome::ServerError && group.status.is_some_and(|status| status < 500) {
+                detail.fault = Some(reason::marked_failed());
+            }
         }
     }
 
@@ -222,6 +265,9 @@ fn counts(group: &CallGroup) -> Counts {
     };
     if is_accepted {
         count(Counter::Accepted);
+    }
+    if (group.outcome, group.status) == (Some(Outcome::Success), None) {
+        count(Counter::Unconfirmed);
     }
     if !matches!(group.outcome, Some(ClientError | ServerError)) {
         (0..group.latency.min(LATENCY_BOUNDS)).map(Counter::SlowerThan).for_each(count);

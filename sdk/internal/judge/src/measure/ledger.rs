@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use kenger_mutant::{self as mutant, Mutant};
 use kenger_types::outcome::{Counter, Counts, LATENCY_BOUNDS, Outcome};
 use kenger_types::step_report::{OutcomeDetail, PageReport, PageState, PathCounts, StepReport};
-use kenger_types::{ProcessId, Share};
+use kenger_types::{HealthPath, ProcessId, Share};
 
 use super::burst::BurstDetector;
-use super::calls::CALLERS;
+use super::calls::{CALLERS, is_direct};
 use super::cohort::{COHORTS, INDEPENDENT};
-use super::meter::SAMPLE_REQUESTS;
+use super::meter::{Pattern, SAMPLE_REQUESTS};
 use super::rate::Rate;
-use super::signal::{OVERDUE_BOUND, Signal, requests, settled, successes};
+use super::signal::{OVERDUE_BOUND, Signal, confirmed_successes, requests, settled, successes};
 use super::stall::{self, StallDetector};
 use crate::Arm;
 
@@ -25,6 +25,7 @@ const PATHS_MAX: usize = 4 * StepReport::PATHS_MAX;
 const FRESH_SECONDS: u32 = 2;
 /// A new leader repeats the step if the stable version has failed more than this fraction of it.
 const INHERITED_FAILURES_MAX: f64 = 0.2;
+const MONITORED_SEGMENTS: [&str; 7] = ["health", "healthz", "live", "ping", "ready", "status", "up"];
 /// In an outage, this fraction fails on both versions.
 pub(crate) const OUTAGE_FRACTION: f64 = 0.9;
 
@@ -73,6 +74,8 @@ pub(crate) struct Account {
     pub(crate) is_accepted: bool,
     /// Its method changes data.
     pub(crate) is_write: bool,
+    /// The canary's responses since the last observation with a server failure.
+    pub(crate) clean_run: f64,
     /// The canary's counts that are left out: 4xx responses in bursts, and delays while both versions stalled.
     discounted: Counts,
     previous: Arms,
@@ -140,6 +143,9 @@ impl Account {
         self.reported.canary = self.reported.canary.since(&self.discounted);
         self.latest = self.reported.since(&self.previous);
         self.window = self.reported.since(&self.before_window);
+
+        let latest = Signal::SERVER_FAILURES.rate(&self.latest.canary, Arm::Canary);
+        self.clean_run = if latest.bad > 0.0 { 0.0 } else { self.clean_run + latest.total };
     }
 
     fn restart_window(&mut self) {
@@ -207,11 +213,25 @@ impl Ledger {
         self.reports.keys().any(|process| *process != CALLERS)
     }
 
-    /// Returns whether any request of a client or a caller has succeeded in the rollout.
-    pub(crate) fn has_clients(&self) -> bool {
-        let mut counts =
-            self.cohorts.values().flat_map(|it| [&it.reported.canary, &it.reported.stable, &it.baseline]);
-        counts.any(|counts| successes(counts) > 0.0)
+    /// Returns whether a request of a client or a caller has succeeded that proves more than a check. Uptime monitors request `/`, a
+    /// health path, or a page that is checked anyway.
+    pub(crate) fn has_clients(&self, health_paths: &BTreeSet<&HealthPath>) -> bool {
+        let checks = self.checks.keys().filter_map(|name| name.strip_prefix("GET "));
+        let targets = checks.chain(health_paths.iter().map(|path| path.as_str())).chain(["/"]);
+        let checked: Vec<_> = targets
+            .flat_map(|target| [&b"GET"[..], b"HEAD"].map(|method| Pattern::new(method, target.as_bytes())))
+            .collect();
+
+        let has_succeeded =
+            |Arms { canary, stable }: &Arms| confirmed_successes(canary) + confirmed_successes(stable) > 0.0;
+        let mut succeeded = self.paths.iter().filter(|(_, account)| has_succeeded(&account.reported));
+        succeeded
+            .any(|(name, _)| !is_monitored(name) && checked.iter().all(|pattern| pattern.as_str() != name))
+    }
+
+    /// Returns the accounts of direct calls.
+    pub(crate) fn direct_calls(&self) -> impl Iterator<Item = &Account> {
+        self.paths.iter().filter(|(name, _)| is_direct(name)).map(|(_, account)| account)
     }
 
     /// Continues a step that another leader began. The sums of paths mix all steps, and those of cohorts may include an outage, or
@@ -380,6 +400,13 @@ impl Ledger {
     fn accounts(&mut self) -> impl Iterator<Item = &mut Account> {
         self.cohorts.values_mut().chain(self.paths.values_mut()).chain(self.checks.values_mut())
     }
+}
+
+/// Returns whether a pattern is that of a usual health path, whichever the nodes have registered.
+fn is_monitored(name: &str) -> bool {
+    let is_read = name.starts_with("GET /") || name.starts_with("HEAD /");
+    let last = name.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+    is_read && MONITORED_SEGMENTS.contains(&last)
 }
 
 fn add_paths(accounts: &mut BTreeMap<String, Account>, paths: &[PathCounts]) {

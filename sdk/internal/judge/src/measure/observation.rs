@@ -1,11 +1,11 @@
 //! What the leader knows about one service in a rollout at one moment.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_types::rollout::Rollout;
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::step_report::StepReport;
-use kenger_types::{NamespaceName, NodeId, ProcessId};
+use kenger_types::{HealthPath, NamespaceName, NodeId, ProcessId};
 
 #[derive(Debug, Clone)]
 pub struct OnlineNode {
@@ -24,6 +24,10 @@ pub struct StepReports {
     pub calls: Option<StepReport>,
     /// A new node of the canary has refused direct calls, which does not count yet.
     pub is_canary_starting: bool,
+    /// For how long direct callers have kept failing to connect to a node of the canary, if they still do.
+    pub canary_unreachable_seconds: Option<u32>,
+    /// Direct calls have blocked the rollout, and their sums are lost.
+    pub has_lost_calls: bool,
     /// Some direct callers report nothing.
     pub has_unreported_calls: bool,
     /// The number of gateways that find a node unhealthy.
@@ -48,6 +52,8 @@ pub struct Observation<'a> {
     pub reports: StepReports,
     pub canary: Vec<OnlineNode>,
     pub stable: Vec<OnlineNode>,
+    /// The paths of the nodes' health checks.
+    pub health_paths: BTreeSet<&'a HealthPath>,
     /// For this long, a version that is absent counts as starting, as after a reboot. Zero if it may have crashed.
     pub canary_start_seconds: u32,
     pub stable_start_seconds: u32,

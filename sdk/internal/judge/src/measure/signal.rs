@@ -228,6 +228,11 @@ pub(crate) fn ended(counts: &Counts) -> f64 {
     counts.get(Counter::Ended(Success)) as f64 + Outcomes::ALL_BAD.count(counts)
 }
 
+/// Returns the number of [`successes`] that a status confirms. Only those show that a version works.
+pub(crate) fn confirmed_successes(counts: &Counts) -> f64 {
+    (successes(counts) - counts.get(Counter::Unconfirmed) as f64).max(0.0)
+}
+
 /// Returns the number of successful responses. A stream counts from its head on, because it may never end.
 pub(crate) fn successes(counts: &Counts) -> f64 {
     counts.get(Counter::Accepted).saturating_sub(counts.get(Counter::Ended(BrokenBody))) as f64

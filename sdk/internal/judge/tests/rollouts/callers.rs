@@ -6,6 +6,7 @@ use fastrand::Rng;
 use kenger_judge::{Arm, CallLedger, StepReports, Watch};
 use kenger_types::calls::{CallGroup, CallReport, Method};
 use kenger_types::outcome::Outcome;
+use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::RolloutState::{Blocked, Done, RolledBack, Running};
 use kenger_types::rollout::Steps;
 use kenger_types::{ProcessId, Share};
@@ -27,6 +28,11 @@ struct Callers {
     unreliability: f64,
     /// The fraction of the canary's calls whose node refuses the connection.
     refusing: f64,
+    /// The same of the stable version's calls.
+    stable_refusing: f64,
+    /// By [`Arm`], the fraction of further calls that get status 500.
+    failing: [f64; 2],
+    names_statuses: bool,
     /// The calls that the canary has failed.
     failures: u32,
 }
@@ -50,6 +56,9 @@ fn world(rate: u32, processes: usize, service: Service, defect: Defect, seed: u6
         fault: |_, _, _| None,
         unreliability: 0.0,
         refusing: 0.0,
+        stable_refusing: 0.0,
+        failing: [0.0; 2],
+        names_statuses: true,
         failures: 0,
     };
 
@@ -96,13 +105,19 @@ fn call(world: &mut World<Callers>, began: f64) {
     let number = random.usize(..callers.processes.len());
     let mut request = callers.workload.request(random);
     let method = if random.f64() < 0.05 { Method::Post } else { Method::Get };
-    request.forced_status = (callers.fault)(number, version, method);
+    let failing = callers.failing[version as usize];
+    let fails = failing > 0.0 && random.f64() < failing;
+    request.forced_status = (callers.fault)(number, version, method).or(fails.then_some(500));
 
     let mut response = callers.workload.respond(&request, version, rollout.is_last_step(), random);
-    let rerouted = version == Arm::Canary && callers.refusing > 0.0 && random.f64() < callers.refusing;
+    let refusing = if version == Arm::Canary { callers.refusing } else { callers.stable_refusing };
+    let rerouted = refusing > 0.0 && random.f64() < refusing;
     if rerouted {
         response =
             Response { outcome: Outcome::NoResponse, status: None, latency: 0.0, body: 0.0, ..response };
+    }
+    if !callers.names_statuses {
+        response = Response { outcome: Outcome::Success, status: None, ..response };
     }
     callers.failures += u32::from(version == Arm::Canary && response.outcome == Outcome::ServerError);
     let group = CallGroup {
@@ -217,6 +232,100 @@ fn a_new_node_has_time_to_listen() {
     half_dead.rollout.settings.step_seconds = 1;
     half_dead.rollout.settings.bake_seconds = 1;
     assert_eq!(half_dead.run(30), RolledBack, "{half_dead}");
+}
+
+#[test]
+fn a_canary_with_a_node_that_callers_avoid_is_not_released() {
+    let mut world = world(500, 1, Service::Fast, Defect::None, 1);
+    world.rollout.steps = "25,100".parse().unwrap();
+    // One process tries the node every ten seconds.
+    for _ in 0..60 {
+        world.run(10);
+        let mut report = hanging_report(&world, world.now.into(), 7);
+        let refused = CallGroup { version: Arm::Canary, latency: 0, rerouted: true, ..report.calls[0] };
+        report.calls = vec![CallGroup { outcome: Some(Outcome::NoResponse), ..refused }];
+        world.calls.as_mut().unwrap().record(&world.rollout, &report);
+    }
+    assert_eq!(world.rollout.state, Blocked, "{world}");
+    assert!(world.rollout.reason.contains("keep failing to connect"), "{world}");
+    assert_eq!(world.run(HOUR), Done, "{world}");
+}
+
+#[test]
+fn a_canary_that_fails_a_rare_kind_of_call_is_not_released() {
+    let released = seeds(40).filter_map(|seed| {
+        let mut world = world([5, 50][seed as usize / 2 % 2], 5, Service::Fast, Defect::None, seed);
+        world.workload.failing = [0.02, 0.0];
+        if seed % 4 < 2 {
+            world.rollout.steps = "25,100".parse().unwrap();
+        }
+        world.run(HOUR / 2);
+        (world.rollout.state == Done).then(|| world.to_string())
+    });
+    assert_eq!(Vec::from_iter(released), [""; 0]);
+}
+
+#[test]
+fn a_release_finishes_if_both_versions_fail_a_few_calls() {
+    let unfinished = seeds(36).filter_map(|seed| {
+        let mut world = world([3, 10, 50][seed as usize / 4 % 3], 5, Service::Fast, Defect::None, seed);
+        world.workload.failing = [[0.0001, 0.001, 0.003, 0.01][seed as usize % 4]; 2];
+        finish(&mut world, seed / 12);
+        (world.rollout.state != Done).then(|| world.to_string())
+    });
+    assert_eq!(Vec::from_iter(unfinished), [""; 0]);
+}
+
+#[test]
+fn a_burst_of_failures_holds_a_release_only_until_it_is_clearly_over() {
+    let mut world = world(5, 1, Service::Fast, Defect::None, 1);
+    world.rollout.steps = "25,100".parse().unwrap();
+    world.run(20);
+    world.workload.failing = [1.0, 0.0];
+    while world.workload.failures < 3 {
+        world.run(1);
+    }
+    world.workload.failing = [0.0; 2];
+    assert_eq!(world.run(HOUR / 4), Done, "{world}");
+}
+
+#[test]
+fn a_stopped_node_of_the_stable_version_excuses_no_failure() {
+    for seed in seeds(8) {
+        let mut world = world(20, 5, Service::Fast, Defect::None, seed);
+        world.workload.stable_refusing = 0.5;
+        world.workload.failing = [0.2, 0.0];
+        assert_eq!(world.run(HOUR), RolledBack, "{world}");
+    }
+}
+
+#[test]
+fn calls_without_a_status_finish_no_step() {
+    let mut world = world(50, 5, Service::Fast, Defect::None, 1);
+    world.workload.names_statuses = false;
+    assert_eq!((world.run(HOUR / 4), world.rollout.step), (Blocked, 1), "{world}");
+    assert!(world.rollout.reason.contains("have no status"), "{world}");
+
+    world.workload.names_statuses = true;
+    assert_eq!(world.run(HOUR), Done, "{world}");
+}
+
+#[test]
+fn only_a_new_ledger_inherits_a_block_and_only_while_that_lasts() {
+    let rollout = world(0, 1, Service::Fast, Defect::None, 0).rollout;
+    let by_gateways = reason::looks_worse("v2", "v1");
+    let by_callers = reason::by_direct_calls(by_gateways.clone());
+    let lost = reason::direct_calls_lost("v2", "web");
+
+    let inherits = |blocks: &[Option<&Reason>]| {
+        let mut ledger = CallLedger::new(&rollout);
+        Vec::from_iter(blocks.iter().map(|block| ledger.inherits(*block)))
+    };
+    assert_eq!(
+        inherits(&[Some(&by_callers), Some(&lost), None, Some(&by_callers)]),
+        [true, true, false, false]
+    );
+    assert_eq!(inherits(&[Some(&by_gateways), Some(&by_callers)]), [false, false]);
 }
 
 #[test]

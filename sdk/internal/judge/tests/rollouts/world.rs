@@ -14,7 +14,7 @@ use kenger_types::rollout::{Evidence, Rollout, RolloutSettings, RolloutState};
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::rollout_plan;
 use kenger_types::step_report::VersionHealth;
-use kenger_types::{NodeId, ProcessId, Revision, Share, Timestamp};
+use kenger_types::{HealthPath, NodeId, ProcessId, Revision, Share, Timestamp};
 
 /// The gateway's default response timeout. All times are in seconds.
 pub(crate) const TIMEOUT: f64 = 60.0;
@@ -244,6 +244,7 @@ impl<T: Traffic> World<T> {
             reports,
             canary,
             stable: stable.map(node).collect(),
+            health_paths: [&HealthPath::default()].into(),
             canary_start_seconds: self.start_seconds,
             stable_start_seconds: self.start_seconds,
         });

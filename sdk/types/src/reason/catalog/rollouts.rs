@@ -46,6 +46,20 @@ reasons! {
         "{ns} 有不上报结果的直连调用方，且网关没有看到客户端请求，无法证明这些调用正常；请改用 SDK 的 `session()` 或 `call()` \
          并使用 `register` 令牌（会被杀死的任务还要调用 `flush()`），或添加 `--query`，\
          或用 `kengerctl rollout promote {ns}` 逐阶段推进，或在发布时加上 `--quiet-ok`";
+    calls_without_status(ns: Text)
+        "the direct calls to {ns} have no status, so an error response would look like a success; in `with view.call()`, set \
+         `call.response`, or `call.status` for another protocol than HTTP",
+        "对 {ns} 的直连调用没有状态码，错误响应也会被当作成功；请在 `with view.call()` 中设置 `call.response`，\
+         非 HTTP 协议则设置 `call.status`";
+    refuses_direct_calls(to: Text)
+        "direct callers keep failing to connect to a node of {to}; repair or deregister that node",
+        "直连调用方一直无法连接 {to} 的某个节点；请修复或注销该节点";
+    by_direct_calls(reason: Reason) "{reason}; the evidence includes direct calls", "{reason}；证据中包含直连调用";
+    direct_calls_lost(to: Text, ns: Text)
+        "direct calls have blocked {to}, and a restart of the registry has lost their counts; measure again with \
+         `kengerctl rollout resume {ns}`, or run `kengerctl rollout abort {ns}`",
+        "直连调用曾使 {to} 阻塞，而注册中心重启后丢失了这些计数；请用 `kengerctl rollout resume {ns}` 重新测量，\
+         或运行 `kengerctl rollout abort {ns}`";
     few_clients(to: Text) "hardly any client uses {to}", "几乎没有客户端使用 {to}";
     low_confidence(to: Text, from: Text)
         "more requests are needed to show that {to} is not worse than {from}",

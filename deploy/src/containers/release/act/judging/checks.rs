@@ -7,14 +7,18 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use http_body_util::BodyExt;
+use hyper::body::{Bytes, Incoming};
+use hyper::header::{ACCEPT, CONTENT_TYPE, LOCATION};
+use hyper::{Request, Response, StatusCode};
+use kenger_outbound::check::{self, Connection};
 use kenger_types::HealthPath;
 use kenger_types::ServiceVersion;
 use kenger_types::api::RolloutRequest;
-use kenger_types::policy::Policy;
+use kenger_types::policy::{Policy, UpstreamPolicy};
 use kenger_types::rollout_options::{AllowedChange, RolloutOptions};
-use reqwest::header::{CONTENT_TYPE, HOST};
-use reqwest::{Response, StatusCode, redirect};
-use tokio::time::sleep;
+use reqwest::Url;
+use tokio::time::{sleep, timeout};
 
 use crate::Result;
 use crate::containers::container::Container;
@@ -23,6 +27,7 @@ use crate::containers::release::docker::host::POLL_INTERVAL;
 use crate::containers::release::records::Findings;
 use crate::containers::release::session::{Session, names_checks};
 use crate::process::env::host_name;
+use crate::process::http::node_url;
 use crate::process::terminal::warn;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -138,6 +143,7 @@ struct Checks {
     are_named: bool,
     /// The value of the header `Host`.
     host: Option<String>,
+    upstream: UpstreamPolicy,
 }
 
 impl Checks {
@@ -159,14 +165,15 @@ impl Checks {
         let routed = routes.iter().find_map(|route| route.host.dns_name().map(str::to_owned));
         let are_named = names_checks(&policy);
         let host = policy.health.host.map(|host| host.as_str().to_owned()).or(routed);
-        Ok(Self { options: request.options(), are_named, host })
+        Ok(Self { options: request.options(), are_named, host, upstream: policy.upstream })
     }
 
     async fn request_all(&self, address: SocketAddr) -> Findings {
         let mut findings = Findings::new();
         for path in &self.options.checks {
-            let problems = self.check(address, path).await;
-            let problems = problems.unwrap_or_else(|_| vec!["gets no complete response".to_owned()]);
+            let problems =
+                timeout(REQUEST_TIMEOUT, self.check(address, path)).await.ok().and_then(|it| it.ok());
+            let problems = problems.unwrap_or_else(|| vec!["gets no complete response".to_owned()]);
             findings.extend(problems.iter().map(|problem| format!("GET {path} {problem}")));
         }
         findings
@@ -176,9 +183,10 @@ impl Checks {
         for path in &self.options.checks {
             // A proxy may hang until its kernel has forgotten the address of the back end.
             for _ in 0..ATTEMPTS {
-                match self.request(address, path).await.map(|response| response.status()) {
-                    Ok(StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT) => return true,
-                    Err(error) if error.is_timeout() => {}
+                let response = timeout(REQUEST_TIMEOUT, self.request(address, path)).await;
+                match response.map(|response| response.map(|(response, _)| response.status())) {
+                    Ok(Ok(StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT)) => return true,
+                    Err(_) => {}
                     _ => break,
                 }
             }
@@ -186,28 +194,37 @@ impl Checks {
         false
     }
 
-    async fn request(&self, address: SocketAddr, path: &HealthPath) -> reqwest::Result<Response> {
-        let within_container = redirect::Policy::custom(|attempt| {
-            let is_same = attempt.previous().iter().all(|url| url.origin() == attempt.url().origin());
-            if is_same && attempt.previous().len() <= REDIRECTS_MAX {
-                attempt.follow()
-            } else {
-                attempt.stop()
+    /// Follows redirects within the container. The body can be read while the connection is kept.
+    async fn request(
+        &self,
+        address: SocketAddr,
+        path: &HealthPath,
+    ) -> check::Result<(Response<Incoming>, Connection)> {
+        let authority = self.host.clone().unwrap_or_else(|| address.to_string());
+        let own = Url::parse(&node_url(&self.upstream, &address.to_string(), path.as_str())?.to_string())?;
+        let host = address.ip().to_string().parse()?;
+        let mut url = own.clone();
+        let mut redirects = 0;
+        loop {
+            let stream = kenger_net::connect_to(address).await?;
+            let mut connection = Connection::to_node(stream, &host, &self.upstream).await?;
+            let target =
+                format!("{}{}", url.path(), url.query().map(|it| format!("?{it}")).unwrap_or_default());
+            let request = Request::get(node_url(&self.upstream, &authority, &target)?);
+            let request = request.header(ACCEPT, "*/*").header("x-forwarded-proto", "https");
+            let response = connection.send(request.body(Bytes::new())?).await?;
+
+            let location = response.headers().get(LOCATION).filter(|_| response.status().is_redirection());
+            match location.and_then(|location| url.join(location.to_str().ok()?).ok()) {
+                Some(next) if next.origin() == own.origin() && redirects < REDIRECTS_MAX => url = next,
+                _ => return Ok((response, connection)),
             }
-        });
-        let client = crate::process::http::plaintext_client()
-            .redirect(within_container)
-            .timeout(REQUEST_TIMEOUT)
-            .build()?;
-        let mut request = client.get(format!("http://{address}{path}")).header("x-forwarded-proto", "https");
-        if let Some(host) = &self.host {
-            request = request.header(HOST, host);
+            redirects += 1;
         }
-        request.send().await
     }
 
-    async fn check(&self, address: SocketAddr, path: &HealthPath) -> reqwest::Result<Vec<String>> {
-        let response = self.request(address, path).await?;
+    async fn check(&self, address: SocketAddr, path: &HealthPath) -> check::Result<Vec<String>> {
+        let (response, _connection) = self.request(address, path).await?;
         let status = response.status();
         if status.is_success() {
             return self.check_texts(path, response).await;
@@ -217,7 +234,11 @@ impl Checks {
         Ok(Vec::from_iter(fails.then(|| format!("responds with {}", status.as_u16()))))
     }
 
-    async fn check_texts(&self, path: &HealthPath, mut response: Response) -> reqwest::Result<Vec<String>> {
+    async fn check_texts(
+        &self,
+        path: &HealthPath,
+        mut response: Response<Incoming>,
+    ) -> check::Result<Vec<String>> {
         let is_page = response
             .headers()
             .get(CONTENT_TYPE)
@@ -228,9 +249,9 @@ impl Checks {
         let mut body = Vec::new();
         while !rules.is_empty()
             && body.len() < BODY_MAX_BYTES
-            && let Some(chunk) = response.chunk().await?
+            && let Some(frame) = response.frame().await
         {
-            body.extend_from_slice(&chunk);
+            body.extend_from_slice(&frame?.into_data().unwrap_or_default());
         }
 
         let body = String::from_utf8_lossy(&body);

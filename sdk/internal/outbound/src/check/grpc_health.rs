@@ -2,16 +2,10 @@
 //!
 //! Request and reply have only field 1, which is how prost encodes a bare value.
 
-use std::sync::LazyLock;
-
 use bytes::Bytes;
 use kenger_grpc::{STATUS_OK, frame, unframe};
-use kenger_types::HealthPath;
-use kenger_types::policy::{GRPC_HEALTH_PATH, GrpcService};
 use kenger_types::reason::{self, Reason};
 use prost::Message;
-
-pub(crate) static PATH: LazyLock<HealthPath> = LazyLock::new(|| GRPC_HEALTH_PATH.parse().unwrap_or_default());
 
 // Values of `grpc-status`.
 const NOT_FOUND: u8 = 5;
@@ -21,7 +15,7 @@ const UNAUTHENTICATED: u8 = 16;
 
 /// The result of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum GrpcHealth {
+pub enum GrpcHealth {
     Serving,
     NotServing,
     /// Any other serving status.
@@ -32,7 +26,7 @@ pub(crate) enum GrpcHealth {
 }
 
 impl GrpcHealth {
-    pub(crate) fn of_reply(grpc_status: Option<u8>, body: &[u8]) -> Self {
+    pub fn of_reply(grpc_status: Option<u8>, body: &[u8]) -> Self {
         let serving_status = unframe(body).and_then(|message| u64::decode(message).ok());
         match (grpc_status, serving_status) {
             (Some(STATUS_OK), Some(1)) => Self::Serving,
@@ -44,11 +38,11 @@ impl GrpcHealth {
     }
 
     /// Returns whether the server works, but does not tell its health.
-    pub(crate) fn is_undisclosed(self) -> bool {
+    pub fn is_undisclosed(self) -> bool {
         matches!(self, Self::Failed(NOT_FOUND | PERMISSION_DENIED | UNIMPLEMENTED | UNAUTHENTICATED))
     }
 
-    pub(crate) fn describe(self) -> Reason {
+    pub fn describe(self) -> Reason {
         match self {
             Self::Serving => reason::grpc_status("SERVING"),
             Self::NotServing => reason::grpc_status("NOT_SERVING"),
@@ -62,7 +56,6 @@ impl GrpcHealth {
 }
 
 /// Returns the body of a call. Without a service the message is empty, which is valid for any method.
-pub(crate) fn request_body(service: Option<&GrpcService>) -> Bytes {
-    let name = service.map_or("", GrpcService::as_str).to_owned();
-    frame(&name.encode_to_vec())
+pub fn grpc_request_body(service: &str) -> Bytes {
+    frame(&service.to_owned().encode_to_vec())
 }
