@@ -57,13 +57,13 @@ class Handler(BaseHTTPRequestHandler):
 class Site(contextlib.ExitStack):
     """A namespace that no other test uses."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, name="calls"):
         super().__init__()
         self.cluster = cluster
-        self.ns = f"calls-{next(_numbers)}"
+        self.ns = f"{name}-{next(_numbers)}"
 
-    def register(self, port, version="v1"):
-        node = {"ns": self.ns, "host": "127.0.0.1", "port": port, "ttl_seconds": 600, "metadata": {"version": version}}
+    def register(self, port, version="v1", host="127.0.0.1"):
+        node = {"ns": self.ns, "host": host, "port": port, "ttl_seconds": 600, "metadata": {"version": version}}
         self.cluster.call("upstream/node/register", node)
 
     def serve(self, version="v1", status=200):
@@ -230,17 +230,18 @@ def test_a_call_counts_from_its_start_and_by_its_outcome(site):
 
 
 def test_a_retry_is_not_counted(site):
-    for _ in range(2):
-        site.register(free_port(), "v1")
-    site.register(1, "v2")
+    site.register(1, "v1")
+    site.serve("v2")
     view = site.view()
     site.start_rollout(view, "--manual")
-    site.cluster.call("upstream/node/deregister", {"ns": site.ns, "host": "127.0.0.1", "port": 1})
-    eventually(lambda: len(view.nodes), 2)
-    for _ in range(3):
-        with pytest.raises(requests.ConnectionError):
-            view.session().get("/")
-    eventually(site.counts, (3, 3, 0))
+    session = view.session()
+
+    assert all(session.get("/").ok for _ in range(40))
+    view.flush()
+    # Only the calls that were drawn for v2 count. The refused ones count against no stable version.
+    wait_until("the calls are reported", lambda: (site.counts() or [0])[0] > 0)
+    calls, failed, _ = site.counts()
+    assert (5 <= calls <= 35, failed) == (True, 0)
 
 
 def test_a_new_canary_that_does_not_listen_yet_is_not_blamed(site):
@@ -259,7 +260,7 @@ def test_a_process_reports_the_failure_that_ends_it(site):
     site.start_rollout(site.view(), "--manual")
     script = f"""
 import kengerkit
-kengerkit._exit.EXIT_TIMEOUT = kengerkit._calls.REPORT_INTERVAL = {LIMIT}
+kengerkit._exit.EXIT_TIMEOUT = kengerkit._reporter.REPORT_INTERVAL = {LIMIT}
 view = kengerkit.KengerClient({site.cluster.urls!r}, {TOKEN!r}, {LIMIT}).discover({site.ns!r})
 view.session().post("/").raise_for_status()
 """
@@ -332,7 +333,7 @@ def test_a_watchdog_exits_without_waiting_for_a_report(site, monkeypatch):
 
 
 def test_a_new_kind_of_failure_and_a_flush_are_reported_immediately(site, monkeypatch):
-    monkeypatch.setattr("kengerkit._calls.REPORT_INTERVAL", 10 * LIMIT)
+    monkeypatch.setattr("kengerkit._reporter.REPORT_INTERVAL", 10 * LIMIT)
     monkeypatch.setattr("kengerkit._exit.EXIT_TIMEOUT", LIMIT)
     site.serve()
     site.serve("v2")
@@ -391,6 +392,18 @@ def test_reports_are_rare_and_have_nothing_of_a_request(site, monkeypatch):
 
     assert all(later[0] - earlier[0] >= 1 for earlier, later in zip(reports, reports[1:]))
     assert "secret" not in repr(reports)
+
+
+def test_calls_of_many_kinds_take_several_reports(site):
+    site.register(1, "v1")
+    site.register(2, "v2")
+    view = site.view()
+    site.start_rollout(view, "--manual")
+
+    for method, status in itertools.product(["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD"], range(200, 300)):
+        with view.call(method) as call:
+            call.status = status
+    eventually(site.counts, (600, 0, 0))
 
 
 def test_a_call_never_waits_for_a_state():

@@ -53,6 +53,7 @@ def wire_node(given):
         "port": given["port"],
         "status": "offline" if given.get("offline") else "online",
         "metadata": {"version": given["version"]} if "version" in given else {},
+        "unhealthy": given.get("unhealthy", False),
         "weight": 0,
         "draining_weight" if given.get("draining") else "weight": given["weight"],
     }

@@ -35,6 +35,8 @@ class Node:
     metadata: Mapping[str, str] = field(hash=False)
     is_online: bool
     is_draining: bool
+    #: It fails the health checks of all gateways, and is picked only if its version has no other node.
+    is_unhealthy: bool = False
 
     @property
     def address(self) -> str:
@@ -53,6 +55,7 @@ def parse_node(node: Json) -> Node:
         metadata=node["metadata"],
         is_online=node["status"] == "online",
         is_draining=draining_weight is not None,
+        is_unhealthy=node.get("unhealthy", False),
     )
 
 
@@ -76,6 +79,7 @@ class _Kind(NamedTuple):
     version: str
     is_online: bool
     is_draining: bool
+    is_unhealthy: bool
 
 
 class _Group(NamedTuple):
@@ -91,10 +95,11 @@ class _Shard:
 
     def __init__(self, nodes: dict[_Address, Node]) -> None:
         self.nodes = nodes
-        by_kind: dict[tuple[str, bool, bool], list[Node]] = {}
+        by_kind: dict[tuple[str, bool, bool, bool], list[Node]] = {}
         for node in nodes.values():
             if node.weight > 0:
-                by_kind.setdefault((node.version, node.is_online, node.is_draining), []).append(node)
+                kind = node.version, node.is_online, node.is_draining, node.is_unhealthy
+                by_kind.setdefault(kind, []).append(node)
 
         self.groups = [
             _Group(_Kind(*kind), same, list(itertools.accumulate(node.weight for node in same)))
@@ -119,7 +124,9 @@ class Balancer:
         groups = [group for shard in self._shards.values() for group in shard.groups]
         roles = {kind: _role(kind, namespace) for kind in {group.kind for group in groups}}
         best = min((role.rank for role in roles.values() if role.rank[0] != _Standing.WITHHELD), default=None)
-        self._groups = [group for group in groups if roles[group.kind].rank == best]
+        serving = [group for group in groups if roles[group.kind].rank == best]
+        healthy = {group.kind.version for group in serving if not group.kind.is_unhealthy}
+        self._groups = [group for group in serving if not (group.kind.is_unhealthy and group.kind.version in healthy)]
 
         weighed = [(roles[group.kind], group.bounds[-1]) for group in self._groups]
         pool_weights: Counter[Optional[str]] = Counter()
@@ -159,6 +166,10 @@ class Balancer:
 
         _, nodes, bounds = self._groups[index]
         return nodes[bisect.bisect(bounds, (position - start) / (end - start) * bounds[-1], hi=len(nodes) - 1)]
+
+    def nodes_of(self, version: str) -> list[Node]:
+        """Returns the serving nodes of a version."""
+        return [node for group in self._groups if group.kind.version == version for node in group.nodes]
 
 
 def _role(kind: _Kind, namespace: Json) -> _Role:

@@ -7,45 +7,74 @@ So a request is prepared once, however many nodes are tried.
 import copy
 import os
 import re
-from typing import Any, Callable, NoReturn, Optional
+from functools import partial
+from typing import Any, Callable, NamedTuple, NoReturn, Optional
 from urllib.parse import urljoin, urlsplit
 
 import requests
 from requests.adapters import BaseAdapter, HTTPAdapter
 
 from ._balancer import Node
-from ._calls import Call
+from ._call import Call
 from ._children import never_close
-from ._failures import is_connect_failure, is_refusal
+from ._failures import is_connect_failure
 from ._session import PlainSession
+from ._signing import Signer
+from ._stream import end_with_body
 from .exceptions import NoNodeError
 
 #: No resolver knows it (RFC 6761, section 6.4).
 PLACEHOLDER = "service.invalid"
 ABSOLUTE_URL = re.compile(r"\s*[a-z][a-z0-9+.-]*://", re.IGNORECASE)
+DEFAULT_PORTS = {"http": 80, "https": 443}
 #: Maximum number of nodes that are tried for one request, and of those that may each take the whole timeout.
 ATTEMPTS_MAX = 10
 TIMEOUTS_MAX = 2
 #: The connections to this many nodes stay open.
 POOLS_MAX = 128
 
+#: Scheme, host in lower case, and port.
+_Origin = tuple[str, str, Optional[int]]
+
 
 class _NoNodeToConnectError(NoNodeError, requests.ConnectionError):
     """Programs catch the errors of `requests` around a request."""
 
 
-class DirectSession(PlainSession):
-    """`begin` returns a call with a method, to any node but the given ones."""
+class Service(NamedTuple):
+    """What the session needs of its view."""
 
-    def __init__(self, scheme: str, begin: Callable[[str, list[Node]], Call]) -> None:
-        if scheme not in ("http", "https"):
+    #: Returns a call with a method, to any node but the given ones.
+    pick: Callable[[str, list[Node]], Call]
+    #: Returns a call with a method to this node, which a rollout counts or not.
+    call: Callable[[str, Node, bool], Call]
+    #: Returns the current nodes without waiting; the same object until they change.
+    nodes: Callable[[], dict[int, Node]]
+
+
+class _Route(NamedTuple):
+    """How a request for the placeholder finds its node."""
+
+    #: None: any node.
+    node: Optional[Node] = None
+    #: The program has named the node. So no other one may respond, and the call is no random sample.
+    is_named: bool = False
+    signer: Optional[Signer] = None
+
+
+class DirectSession(PlainSession):
+    def __init__(self, scheme: str, service: Service) -> None:
+        if scheme not in DEFAULT_PORTS:
             raise ValueError(f"the scheme must be 'http' or 'https', not {scheme!r}")
         super().__init__()
         # A proxy cannot reach the nodes' addresses, and ~/.netrc would send its default password to them.
         self.trust_env = False
         self.mount(f"{scheme}://", HTTPAdapter(pool_connections=POOLS_MAX))
+        self._scheme = scheme
         self._origin = f"{scheme}://{PLACEHOLDER}/"
-        self._balancer = _BalancingAdapter(begin, super().get_adapter)
+        self._service = service
+        self._known_nodes: dict[int, Node] = {}
+        self._nodes_by_origin: dict[_Origin, Node] = {}
         self._pid = os.getpid()
 
     def __getstate__(self) -> NoReturn:
@@ -54,23 +83,60 @@ class DirectSession(PlainSession):
     def prepare_request(self, request: requests.Request) -> requests.PreparedRequest:
         url = request.url.decode() if isinstance(request.url, bytes) else str(request.url)
         if not ABSOLUTE_URL.match(url):
-            request = copy.copy(request)
-            request.url = self._origin + url.removeprefix("/")
-        return super().prepare_request(request)
+            url, route = self._origin + url.removeprefix("/"), _Route()
+        elif "@" not in urlsplit(url).netloc and (node := self._nodes().get(_origin_of(url))):
+            # Nodes put their own address into links, as to the next page. Those need the service's cookies.
+            url, route = _with_placeholder(url), _Route(node, is_named=True)
+        else:
+            return super().prepare_request(request)
+
+        request = copy.copy(request)
+        request.url = url
+        if callable(auth := request.auth or self.auth):
+            request.auth = signer = Signer(auth)
+            route = route._replace(signer=signer)
+        return _with_route(super().prepare_request(request), route)
 
     def get_redirect_target(self, resp: requests.Response) -> Optional[str]:
         """A node's redirect to itself stays within the service, and so keeps cookies and credentials."""
         target = super().get_redirect_target(resp)
-        if target and (resp.request.url or "").startswith(self._origin):
-            found = urlsplit(urljoin(resp.url, target))
-            if found[:2] == urlsplit(resp.url)[:2]:
-                return found._replace(netloc=PLACEHOLDER).geturl()
+        if target and isinstance(getattr(resp, "connection", None), _NodeAdapter):
+            found = urljoin(resp.url, target)
+            own_urls = resp.url, f"{self._scheme}://{resp.request.headers.get('Host', PLACEHOLDER)}"
+            if _origin_of(found) in map(_origin_of, own_urls):
+                return _with_placeholder(found)
         return target
+
+    def rebuild_auth(self, prepared_request: requests.PreparedRequest, response: requests.Response) -> None:
+        """Called for a redirect. It stays on its node, because another version may not have the target."""
+        super().rebuild_auth(prepared_request, response)  # type: ignore[no-untyped-call]
+        if isinstance(adapter := getattr(response, "connection", None), _NodeAdapter):
+            _with_route(prepared_request, adapter.route)
 
     def get_adapter(self, url: str) -> BaseAdapter:
         if self._pid != os.getpid():
             self._leave_connections()
-        return self._balancer if url.startswith(self._origin) else super().get_adapter(url)
+        if not url.startswith(self._origin):
+            return super().get_adapter(url)
+        self._nodes()
+        return _NodeAdapter(self._service, super().get_adapter, _Route())
+
+    def _nodes(self) -> dict[_Origin, Node]:
+        """Returns the current nodes, and closes the connections to those that are gone."""
+        nodes = self._service.nodes()
+        if nodes is not self._known_nodes:
+            current = {(self._scheme, node.host.lower(), node.port): node for node in nodes.values()}
+            self._drop_pools(self._nodes_by_origin.keys() - current.keys())
+            self._known_nodes, self._nodes_by_origin = nodes, current  # type: ignore[assignment]
+        return self._nodes_by_origin
+
+    def _drop_pools(self, origins: set[_Origin]) -> None:
+        for adapter in list(self.adapters.values()):
+            if origins and isinstance(adapter, HTTPAdapter):
+                pools = adapter.poolmanager.pools
+                for key in pools.keys():  # noqa: SIM118
+                    if (key.key_scheme, key.key_host.strip("[]"), key.key_port) in origins:
+                        pools.pop(key, None)
 
     def _leave_connections(self) -> None:
         """They belong to the process that this one was forked from."""
@@ -83,50 +149,102 @@ class DirectSession(PlainSession):
         self._pid = os.getpid()
 
 
-class _BalancingAdapter(BaseAdapter):
-    """Sends a request to a node, through the adapter that the session has for that node's URL."""
+class _NodeAdapter(BaseAdapter):
+    """Sends a request to a node, through the adapter that the session has for that node's URL.
 
-    def __init__(self, begin: Callable[[str, list[Node]], Call], find: Callable[[str], BaseAdapter]) -> None:
+    `route` is for requests without one. Digest authentication sends such a copy through the adapter of a response.
+    """
+
+    def __init__(self, service: Service, find: Callable[[str], BaseAdapter], route: _Route) -> None:
         super().__init__()
-        self._begin = begin
+        self._service = service
         self._find = find
+        self.route = route
 
     def send(self, request: requests.PreparedRequest, *positional: Any, **options: Any) -> requests.Response:
+        route: _Route = getattr(request, "_kenger_route", self.route)
         failures: dict[Node, Exception] = {}
         while True:
+            call = self._next_call(request.method or "", route, failures)
+            address = partial(_addressed, call.node)
+            addressed = route.signer.sign(request, address) if route.signer else address(request)
             try:
-                call = self._begin(request.method or "", list(failures))
-            except NoNodeError as error:
-                raise failures.popitem()[1] if failures else _NoNodeToConnectError(error.message) from None
-
-            try:
-                with call:
-                    return self._send_to(call, request, positional, options)
+                response = self._send_to(call, addressed, positional, options)
             except Exception as error:
                 failures[call.node] = error
                 timeouts = sum(isinstance(failure, requests.ConnectTimeout) for failure in failures.values())
-                if not is_connect_failure(error) or len(failures) == ATTEMPTS_MAX or timeouts == TIMEOUTS_MAX:
+                is_exhausted = route.is_named or len(failures) == ATTEMPTS_MAX or timeouts == TIMEOUTS_MAX
+                if is_exhausted or not is_connect_failure(error):
                     raise
+                continue
+
+            # Digest authentication sends a copy of the one through the other.
+            response.request = request
+            response.connection = _NodeAdapter(self._service, self._find, _Route(call.node, route.is_named))  # type: ignore[assignment]
+            return response
+
+    def _next_call(self, method: str, route: _Route, failures: dict[Node, Exception]) -> Call:
+        if route.node and not failures:
+            return self._service.call(method, route.node, not route.is_named)
+        try:
+            return self._service.pick(method, list(failures))
+        except NoNodeError as error:
+            raise failures.popitem()[1] if failures else _NoNodeToConnectError(error.message) from None
 
     def _send_to(
         self, call: Call, request: requests.PreparedRequest, positional: tuple[Any, ...], options: dict[str, Any]
     ) -> requests.Response:
-        addressed = copy.copy(request)
-        addressed.url = url = (request.url or "").replace(PLACEHOLDER, call.node.address, 1)
+        call.__enter__()
         try:
-            response = self._find(url).send(addressed, *positional, **options)
-        except Exception as error:
-            call._rerouted = is_refusal(error)
-            raise
-
-        call.status = response.status_code
-        # Digest authentication sends a copy of the one through the other.
-        response.request = request
-        response.connection = self  # type: ignore[assignment]
-        if not options.get("stream"):
+            response = self._find(request.url or "").send(request, *positional, **options)
+            call._record_head(response)
+            _share_cookies(response, call.node)
+            if options.get("stream"):
+                end_with_body(call, response)
+                return response
             # A body that breaks off belongs to the call.
             _ = response.content
+        except BaseException as error:
+            call._finish(error)
+            raise
+        call._finish(None)
         return response
 
     def close(self) -> None:
         """The connections are those of the session's other adapters."""
+
+
+def _addressed(node: Node, request: requests.PreparedRequest) -> requests.PreparedRequest:
+    addressed = copy.copy(request)
+    addressed.headers = request.headers.copy()
+    addressed.url = (request.url or "").replace(PLACEHOLDER, node.address, 1)
+    return addressed
+
+
+def _share_cookies(response: requests.Response, node: Node) -> None:
+    """Makes a cookie that names the node's own host as its domain one of the service."""
+    if "Set-Cookie" in response.headers and (original := getattr(response.raw, "_original_response", None)):
+        own_domain = re.compile(rf";\s*domain\s*=\s*\.?{re.escape(node.host)}\s*(?=;|$)", re.IGNORECASE)
+        cookies = original.msg.get_all("Set-Cookie", [])
+        del original.msg["Set-Cookie"]
+        for cookie in cookies:
+            original.msg["Set-Cookie"] = own_domain.sub("", cookie)
+
+
+def _origin_of(url: str) -> _Origin:
+    parts = urlsplit(url.strip())
+    try:
+        return parts.scheme, parts.hostname or "", parts.port or DEFAULT_PORTS.get(parts.scheme)
+    except ValueError:
+        # `requests` reports the invalid port.
+        return parts.scheme, "", None
+
+
+def _with_placeholder(url: str) -> str:
+    parts = urlsplit(url.strip())
+    return parts._replace(netloc=PLACEHOLDER, path=parts.path or "/").geturl()
+
+
+def _with_route(request: requests.PreparedRequest, route: _Route) -> requests.PreparedRequest:
+    request._kenger_route = route  # type: ignore[attr-defined]
+    return request

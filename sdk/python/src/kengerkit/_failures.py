@@ -13,6 +13,17 @@ from .exceptions import KengerKitError, ServerError, TrustError
 
 #: Maximum number of nested errors that are examined.
 CAUSES_MAX = 8
+#: The errors of a failed connection in the standard library, urllib3, httpx and aiohttp, which need not be installed.
+CONNECT_ERRORS = frozenset(
+    [
+        "ConnectionRefusedError",
+        "ConnectTimeoutError",
+        "ConnectError",
+        "ConnectTimeout",
+        "ClientConnectorError",
+        "ConnectionTimeoutError",
+    ]
+)
 
 
 def is_rejection(error: Optional[Exception]) -> bool:
@@ -33,7 +44,13 @@ def is_connect_failure(error: Exception) -> bool:
     return isinstance(error, requests.ConnectTimeout) or isinstance(reason, NewConnectionError)
 
 
-def is_refusal(error: Exception) -> bool:
+def has_not_connected(error: BaseException) -> bool:
+    """As `is_connect_failure`, for any client library."""
+    names = {kind.__name__ for cause in _causes(error) for kind in type(cause).__mro__}
+    return not names.isdisjoint(CONNECT_ERRORS)
+
+
+def is_refusal(error: BaseException) -> bool:
     """Returns whether nothing listens on the port."""
     return any(isinstance(cause, ConnectionRefusedError) for cause in _causes(error))
 

@@ -9,11 +9,13 @@ import requests
 
 from ._balancer import Balancer, Node, parse_node
 from ._cache import Cache
-from ._calls import Call, Reporter, ViewState
-from ._direct import DirectSession
+from ._call import Call, End
+from ._direct import DirectSession, Service
 from ._feed import Feed, Json
 from ._replica import Replica
+from ._reporter import Reporter, ViewState
 from ._snapshot import Subject
+from ._unreachable import Unreachable
 from ._watch import Watch
 from .exceptions import KengerKitError, NoNodeError, TrustError
 from .http import HttpClient
@@ -54,6 +56,7 @@ class Discovery(Watch[_View, list[Node]]):
         self.namespace = namespace
         self._http = http
         self._uses: set[str] = set()
+        self._unreachable = Unreachable()
         feed = Feed(http, "/api/upstream/watch", {"ns": namespace}, {RESOURCES_HEADER: "policy", VIEW_HEADER: "idle"})
         subject = Subject(f"the namespace {namespace!r}", f"namespace {namespace}", _apply, _to_rows, _from_rows)
         super().__init__(subject, feed, cache, http.timeout, _compare, on_change)
@@ -67,6 +70,7 @@ class Discovery(Watch[_View, list[Node]]):
     def pick(self, exclude: Iterable[Node] = ()) -> Node:
         """Picks a node at random, by the split's shares and the nodes' weights.
 
+        An unhealthy node, and one to which a call has just failed to connect, is picked only as its version's last.
         Draining nodes, offline nodes and the last rollout's old version are fallbacks, in this order. With automatic
         rollouts, so is a version that the split does not name. `exclude` is for a retry after a failed connection.
         Raises NoNodeError if no node is left. A version that was rolled back is never picked.
@@ -83,7 +87,7 @@ class Discovery(Watch[_View, list[Node]]):
         """Picks a node for a call that a rollout judges. Each HTTP `method` is compared separately.
 
             with view.call("POST") as call:
-                call.status = httpx.post(f"http://{call.node.address}/charge").status_code
+                call.response = httpx.post(f"http://{call.node.address}/charge")
 
         It never waits: before the first state, it raises NoNodeError. Retry with `pick(exclude=[call.node])`.
         """
@@ -91,7 +95,7 @@ class Discovery(Watch[_View, list[Node]]):
         self._follower.advance()
         if (view := self._replica.immediate_state()) is None:
             raise self._not_loaded("call `wait` or `wait_async` first")
-        return Call(self._pick(view, []), method, partial(self._count, view))
+        return Call(self._pick(view, []), method, partial(self._count, view), self._unreachable)
 
     def session(self, scheme: str = "http") -> requests.Session:
         """Returns a session that sends each relative URL to a picked node. A rollout judges these calls.
@@ -99,7 +103,7 @@ class Discovery(Watch[_View, list[Node]]):
         It tries another node only if no connection was made. It has no token of the registry, and ignores the
         environment, such as proxy variables and ~/.netrc. A request waits for the first state as `pick` does.
         """
-        session = DirectSession(scheme, self._begin_attempt)
+        session = DirectSession(scheme, Service(self._pick_call, self._call_node, self._known_nodes))
         self._note_use("calls")
         return session
 
@@ -110,21 +114,30 @@ class Discovery(Watch[_View, list[Node]]):
         """
         Reporter.flush(self._http, self.namespace)
 
-    def _begin_attempt(self, method: str, failed: list[Node]) -> Call:
+    def _pick_call(self, method: str, failed: list[Node]) -> Call:
         """Counts no retry. It avoids some nodes, so a caller that reaches none would blame the smaller version."""
         view = self._read_for_pick()
-        return Call(self._pick(view, failed), method, (lambda *_: None) if failed else partial(self._count, view))
+        return Call(self._pick(view, failed), method, None if failed else partial(self._count, view), self._unreachable)
 
-    def _count(self, view: _View, call: Call, method: str) -> Optional[Reporter]:
+    def _call_node(self, method: str, node: Node, is_counted: bool) -> Call:
+        view = self._replica.immediate_state() if is_counted else None
+        return Call(node, method, partial(self._count, view) if view else None, self._unreachable)
+
+    def _known_nodes(self) -> dict[int, Node]:
+        view = self._replica.known_state()
+        return view.nodes if view else {}
+
+    def _count(self, view: _View, call: Call, method: str) -> Optional[End]:
         rollout = _active_rollout(view)
         version = rollout and {rollout["from"]: "stable", rollout["to"]: "canary"}.get(call.node.version)
         if not (rollout and version):
             return None
 
         look = partial(_look, self._replica, rollout["id"])
-        if reporter := Reporter.of(self._http, self.namespace, rollout["id"], look):
-            reporter.begin(call, rollout["step"], version, method)
-        return reporter
+        if not (reporter := Reporter.of(self._http, self.namespace, rollout["id"], look)):
+            return None
+        reporter.begin(call, rollout["step"], version, method)
+        return reporter.end
 
     def _note_use(self, use: str) -> None:
         if use not in self._uses:
@@ -134,7 +147,10 @@ class Discovery(Watch[_View, list[Node]]):
     def _pick(self, view: _View, excluded: list[Node]) -> Node:
         balancer = view.balancer.changed(view.namespace, removed=excluded) if excluded else view.balancer
         if node := balancer.pick(_random.random()):
-            return node
+            if self._unreachable.admits(node):
+                return node
+            others = [other for other in balancer.nodes_of(node.version) if not self._unreachable.has_failed(other)]
+            return _random.choices(others, [other.weight for other in others])[0] if others else node
 
         if not view.namespace:
             raise NoNodeError(f"the namespace {self.namespace!r} does not exist")
@@ -215,6 +231,7 @@ def _with_policy(namespace: Json, previous: Json, event: Json) -> Json:
 
 
 def _to_rows(view: _View) -> Iterator[Any]:
+    """Leaves out `is_unhealthy`, which is out of date by the time that the cache is read."""
     yield view.namespace
     for node_id, node in view.nodes.items():
         fields = node.host, node.port, node.weight, node.version, node.zone, node.metadata

@@ -8,11 +8,10 @@ import os
 import threading
 import time
 from collections import Counter, deque
-from types import TracebackType
 from typing import Callable, NamedTuple, Optional
 
 from . import _exit, _handover
-from ._balancer import Node
+from ._call import Call
 from ._failures import is_rejection
 from ._feed import Json
 from ._forks import new_thread, note_new_view
@@ -21,10 +20,11 @@ from .http import HttpClient
 log = logging.getLogger("kengerkit")
 
 REPORT_PATH = "/api/upstream/rollout/calls"
-METHODS = frozenset(["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"])
+#: These wait for the next report. The garbage collector may end a stream, and must take no lock.
+ORDINARY_OUTCOMES = ("success", "redirect", "interrupted")
 #: In seconds. A report has the number of these that a call has reached.
 LATENCY_BOUNDS = [0.008 * 2 ** (index / 2) for index in range(30)]
-#: Maximum number of kinds of calls in a report.
+#: Maximum number of kinds of calls in a report. More take several reports.
 GROUPS_MAX = 256
 #: Maximum number of calls that wait for a report. The oldest are dropped.
 ENDED_MAX = 100_000
@@ -52,54 +52,6 @@ class ViewState(NamedTuple):
     is_open: bool
     #: It still shows the reporter's rollout as active.
     has_rollout: bool
-
-
-class Call:
-    """One call to `node`, which lasts for a `with` block.
-
-    Set `status` to the HTTP status of the response. Without one, the call has succeeded unless the block raises.
-    """
-
-    __slots__ = ("_begin", "_method", "_reporter", "_rerouted", "_status", "node")
-
-    def __init__(self, node: Node, method: str, begin: Callable[["Call", str], Optional["Reporter"]]) -> None:
-        self.node = node
-        self._method = method.upper()
-        self._begin = begin
-        self._reporter: Optional[Reporter] = None
-        self._status: Optional[int] = None
-        #: The node has refused the connection, and the session turns to another one.
-        self._rerouted = False
-
-    @property
-    def status(self) -> Optional[int]:
-        return self._status
-
-    @status.setter
-    def status(self, status: int) -> None:
-        if not isinstance(status, int) or not 100 <= status <= 999:
-            raise ValueError(f"expected an HTTP status such as 200, not {status!r}")
-        self._status = status
-
-    def __enter__(self) -> "Call":
-        self._reporter = self._begin(self, self._method if self._method in METHODS else "OTHER")
-        return self
-
-    def __exit__(self, _kind: object, error: Optional[BaseException], _traceback: Optional[TracebackType]) -> None:
-        if self._reporter:
-            self._reporter.end(self, _outcome(self._status, error))
-
-
-def _outcome(status: Optional[int], error: Optional[BaseException]) -> str:
-    """An error status decides, because `raise_for_status` only repeats it."""
-    if status is not None and status >= 400:
-        return "server_error" if status >= 500 else "client_error"
-    if error is None:
-        return "success" if status is None or status < 300 or status == 304 else "redirect"
-    if status is not None:
-        return "broken_body"
-    # A timeout of asyncio or gevent cancels the caller.
-    return "no_response" if isinstance(error, Exception) else "abandoned"
 
 
 #: By process, token, namespace and rollout. A child keeps its parent's, so that it does not close their sockets.
@@ -171,13 +123,14 @@ class Reporter:
     def begin(self, call: Call, step: int, version: str, method: str) -> None:
         self._in_flight[call] = _Group(step, version, method), time.monotonic()
 
-    def end(self, call: Call, outcome: str) -> None:
+    def end(self, call: Call, outcome: str, is_rerouted: bool) -> None:
         if begun := self._in_flight.pop(call, None):
             (step, version, method, *_), began_at = begun
-            self._ended.append(_Group(step, version, method, outcome, call.status, _latency(began_at), call._rerouted))
+            latency = _latency(call, began_at)
+            self._ended.append(_Group(step, version, method, outcome, call.status, latency, is_rerouted))
 
             # A new kind of failure is reported immediately, because a pool may kill its worker as soon as the job ends.
-            if outcome not in ("success", "redirect") and (version, method, outcome) not in self._failures:
+            if outcome not in ORDINARY_OUTCOMES and (version, method, outcome) not in self._failures:
                 self._failures.add((version, method, outcome))
                 self._is_urgent.set()
 
@@ -200,8 +153,11 @@ class Reporter:
             is_ending = self._is_exiting or not view.is_open
 
             calls = self._take()
-            if view.has_rollout and (calls or is_first) and paused_for <= 0:
-                paused_for = self._send(report | {"seq": next(sequence), "calls": calls})
+            for start in range(0, len(calls) or is_first, GROUPS_MAX):
+                if view.has_rollout and paused_for <= 0:
+                    paused_for = self._send(
+                        report | {"seq": next(sequence), "calls": calls[start : start + GROUPS_MAX]}
+                    )
             is_first = False
             for is_sent in flushes:
                 is_sent.set()
@@ -213,11 +169,14 @@ class Reporter:
             paused_for -= self._interval
 
     def _take(self) -> list[Json]:
-        """The ended calls come first, so that one which ends meanwhile is not counted twice."""
+        """The ended calls come first, so that one which ends meanwhile is not counted twice.
+
+        Those in flight must be in the last report, because each report replaces them.
+        """
         counts = Counter(self._ended.popleft() for _ in range(len(self._ended)))
         for call, (group, began_at) in self._in_flight.copy().items():
-            counts[group._replace(status=call.status, latency=_latency(began_at))] += 1
-        return [{**group._asdict(), "count": count} for group, count in counts.most_common(GROUPS_MAX)]
+            counts[group._replace(status=call.status, latency=_latency(call, began_at))] += 1
+        return [{**group._asdict(), "count": count} for group, count in counts.items()]
 
     def _send(self, report: Json) -> float:
         """Returns the seconds for which no further report is worth sending."""
@@ -232,5 +191,5 @@ class Reporter:
         return 0
 
 
-def _latency(began_at: float) -> int:
-    return bisect.bisect(LATENCY_BOUNDS, time.monotonic() - began_at)
+def _latency(call: Call, began_at: float) -> int:
+    return bisect.bisect(LATENCY_BOUNDS, (call._head_at or time.monotonic()) - began_at)
