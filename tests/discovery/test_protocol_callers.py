@@ -24,7 +24,17 @@ CALLERS = [
     "envoy",
     "silent-session",
 ]
-OBSERVERS = ["nobody", "listing", "watch", "dashboard", "prometheus", "consul-sd", "vmagent", "version-dns"]
+OBSERVERS = [
+    "nobody",
+    "listing",
+    "watch",
+    "dashboard",
+    "prometheus",
+    "consul-sd",
+    "vmagent",
+    "old-vmagent",
+    "version-dns",
+]
 
 
 class Clients(contextlib.ExitStack):
@@ -70,7 +80,8 @@ class Clients(contextlib.ExitStack):
             "dashboard": lambda: self.get(f"/ui/ns/{ns}", Accept="text/event-stream"),
             "prometheus": lambda: self.get(f"/compat/prometheus/sd?ns={ns}"),
             "consul-sd": lambda: self.get(f"/v1/health/service/{ns}?stale=&wait=120000ms"),
-            "vmagent": lambda: self.get(f"/v1/health/service/{ns}?stale", User_Agent="vm_promscrape/discovery"),
+            "vmagent": lambda: self.get(f"/v1/health/service/{ns}?stale&index=0&wait=525s"),
+            "old-vmagent": lambda: self.get(f"/v1/health/service/{ns}?stale", User_Agent="vm_promscrape/discovery"),
             "version-dns": lambda: dig(self.host, f"v1.{ns}.service.kenger", "A"),
         }[ns]()
 

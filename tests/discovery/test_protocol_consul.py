@@ -130,7 +130,7 @@ def test_a_service_may_have_a_tag_for_each_of_its_methods(cluster):
 def test_what_an_operator_has_taken_out_is_in_no_list(cluster):
     client = Client(cluster.api)
     for port, version in enumerate(["v1", "v1", "v1", "v2"], 1):
-        client.register("pc-out", port, Meta={"version": version}, Check={"TTL": "1h"})
+        client.register("pc-out", port, Meta={"version": version}, Check={"TTL": "1h", "Status": "passing"})
     cluster.ctl("node", "weight", "pc-out", f"{client.source}:2", "0")
     cluster.ctl("node", "drain", "pc-out", f"{client.source}:3")
     cluster.ctl("split", "set", "pc-out", "v1=100")
