@@ -127,9 +127,8 @@ async fn the_file_follows_the_values_and_outlasts_an_outage() {
     let has_run = async |times| {
         eventually("the command has run", async || fs::read(&runs).is_ok_and(|it| it.len() == times)).await;
     };
-    let start = |cluster: &Cluster| {
-        watch(cluster, "shop. --output shop.json", "echo >> runs; false").spawn().unwrap()
-    };
+    let start =
+        |cluster: &Cluster| watch(cluster, "shop. --output shop.json", "echo >> runs").spawn().unwrap();
 
     let mut watcher = start(&cluster);
     until_file_has(&path, &json!({"shop.a": "1", "shop.b": "1"})).await;
@@ -157,6 +156,48 @@ async fn the_file_follows_the_values_and_outlasts_an_outage() {
     cluster.json("config delete shop.a").await;
     until_file_has(&path, &json!({})).await;
     has_run(4).await;
+}
+
+#[tokio::test]
+async fn the_command_runs_at_most_every_three_seconds_and_its_failure_ends_the_watcher() {
+    let cluster = Cluster::start(1).await;
+    cluster.json("config set shop.a 0").await;
+    let then = "date +%s >> runs; ! grep -q last shop.json";
+    let watcher = watch(&cluster, "shop. --output shop.json", then).spawn().unwrap();
+    let runs = cluster.directory().join("runs");
+    eventually("the command has run", async || runs.exists()).await;
+    for value in ["1", "2", "3", "4", "5", "6", "7", "last"] {
+        cluster.json(&format!("config set shop.a {value}")).await;
+    }
+
+    let output = watcher.wait_with_output().await.unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    assert!(text(&output.stderr).contains("--then failed with exit status: 1"), "{output:?}");
+    let seconds =
+        Vec::from_iter(fs::read_to_string(runs).unwrap().lines().map(|line| line.parse::<u64>().unwrap()));
+    assert!(seconds.windows(2).all(|pair| pair[1] >= pair[0] + 3), "{seconds:?}");
+}
+
+#[tokio::test]
+async fn a_last_key_that_was_deleted_meanwhile_leaves_the_file_but_an_unknown_one_stays() {
+    let cluster = Cluster::start(1).await;
+    cluster.json("config set shop.password old").await;
+    cluster.json("config delete shop.password").await;
+    let created = cluster.json("token create shop --role read --read-config shop.").await;
+    let path = cluster.directory().join("shop.json");
+    let line = format!("shop. --output shop.json --token {}", created["token"].as_str().unwrap());
+
+    let with_unknown = r#"{"shop.password": "old", "shop.user": "ann"}"#;
+    fs::write(&path, with_unknown).unwrap();
+    let log = cluster.directory().join("log");
+    let mut watcher = watch(&cluster, &line, "true").stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
+    eventually("it says why", async || fs::read_to_string(&log).unwrap().contains("the file stays")).await;
+    watcher.kill().await.unwrap();
+    assert_eq!(fs::read_to_string(&path).unwrap(), with_unknown);
+
+    fs::write(&path, r#"{"shop.password": "old"}"#).unwrap();
+    let _watcher = watch(&cluster, &line, "true").spawn().unwrap();
+    until_file_has(&path, &json!({})).await;
 }
 
 #[tokio::test]

@@ -6,20 +6,25 @@ use std::fs;
 use std::io::{self, BufReader, ErrorKind, Write};
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 use kenger_atomic_file::AtomicFile;
-use kenger_sdk::{Client, WatchOptions};
+use kenger_sdk::{Client, HistoryQuery, WatchOptions};
 use kenger_types::config::{API_TOKENS, ConfigChange};
 use kenger_types::{ConfigKey, Revision};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 use tokio::process::Command;
 use tokio::sync::Notify;
+use tokio::time::sleep;
 
 use super::selection::check_covered;
 use crate::command::watch::{Feed, Update};
 use crate::error::CommandError;
-use crate::output::{Output, note};
+use crate::output::{Output, count, note};
+
+/// Between two runs of the command. systemd gives up on a service that is started more than five times in ten seconds.
+const RUN_PAUSE: Duration = Duration::from_secs(3);
 
 type Values = BTreeMap<ConfigKey, Value>;
 
@@ -39,7 +44,7 @@ pub(super) async fn keep(
     let changed = Notify::new();
     tokio::select! {
         result = follow(client, options, path, &changed, output) => result,
-        never = run_after_changes(then, &changed) => match never {},
+        error = run_after_changes(then, &changed) => Err(error),
     }
 }
 
@@ -63,7 +68,7 @@ async fn follow(
         values.remove(API_TOKENS);
 
         // A mistyped prefix, an empty registry or an old backup must not erase what a program needs to start.
-        if is_snapshot && values.is_empty() {
+        if is_snapshot && values.is_empty() && !were_deleted(client, path).await {
             note(&format!(
                 "there are no configuration keys {prefix}*; the file stays as it is until there is one"
             ));
@@ -77,6 +82,24 @@ async fn follow(
             changed.notify_one();
         }
     }
+}
+
+/// Returns whether the file has keys, and the history shows that each was deleted.
+async fn were_deleted(client: &Client, path: &Path) -> bool {
+    let read =
+        |file| serde_json::from_reader::<_, BTreeMap<ConfigKey, IgnoredAny>>(BufReader::new(file)).ok();
+    let keys = fs::File::open(path).ok().and_then(read).unwrap_or_default();
+    for key in keys.keys() {
+        let mut query = HistoryQuery::default();
+        query.key = Some(key.clone());
+        query.limit = Some(1);
+        let Ok(page) = client.history(&query).await else { return false };
+        let mut changes = page.data.entries.iter().flat_map(|entry| &entry.changes);
+        if !changes.any(|change| change.name.as_deref() == Some(key.as_str()) && change.after.is_null()) {
+            return false;
+        }
+    }
+    !keys.is_empty()
 }
 
 /// Returns the update's revision.
@@ -152,15 +175,38 @@ fn cannot_write(path: &Path, error: &io::Error) -> CommandError {
     CommandError::Other(format!("cannot replace {}: {error}", path.display()))
 }
 
-/// A command that fails is not retried: it may have done a part of its work.
-async fn run_after_changes(command: Option<&str>, changed: &Notify) -> Infallible {
+/// Returns when the command has failed. The program may then have outdated values, and the next start runs the command again.
+async fn run_after_changes(command: Option<&str>, changed: &Notify) -> CommandError {
     let Some(command) = command else { return std::future::pending().await };
     loop {
         changed.notified().await;
-        match Command::new("/bin/sh").args(["-c", command]).stdin(Stdio::null()).status().await {
-            Ok(status) if status.success() => {}
-            Ok(status) => note(&format!("warning: the command of --then failed with {status}")),
-            Err(error) => note(&format!("warning: cannot run the command of --then: {error}")),
+        let status = Command::new("/bin/sh").args(["-c", command]).stdin(Stdio::null()).status();
+        let failure = tokio::select! {
+            status = status => match status {
+                Ok(status) if status.success() => None,
+                Ok(status) => Some(format!("the command of --then failed with {status}")),
+                Err(error) => Some(format!("cannot run the command of --then: {error}")),
+            },
+            never = report_hang() => match never {},
+        };
+        if let Some(failure) = failure {
+            return CommandError::Other(format!("{failure}; it runs again when this command starts again"));
+        }
+        sleep(RUN_PAUSE).await;
+    }
+}
+
+/// The command is not killed, because it may be a slow restart.
+async fn report_hang() -> Infallible {
+    let mut minutes = 0_u64;
+    loop {
+        sleep(Duration::from_secs(60)).await;
+        minutes += 1;
+        if minutes.is_power_of_two() {
+            let duration = count(minutes, "minute");
+            note(&format!(
+                "warning: the command of --then has run for {duration}; later changes wait for its end"
+            ));
         }
     }
 }
