@@ -69,6 +69,18 @@ def test_a_file_is_private_and_serves_only_the_same_registry_credentials_and_sub
     assert fallback(urls, cache_dir="off") is None
 
 
+def test_a_running_view_saves_its_state_again_if_the_folder_is_removed(member, cache_folder, monkeypatch):
+    monkeypatch.setattr(_saver, "LOOK_INTERVAL", 0.05)
+    with KengerClient(member.urls, TOKEN, LIMIT).config.watch("shop.") as view:
+        member.kill_member(0)
+        eventually(lambda: view.error is not None)
+        # The first removal may precede the last write before the outage.
+        for _ in range(3):
+            eventually(lambda: len(saved(cache_folder)), 1)
+            shutil.rmtree(cache_folder, ignore_errors=True)
+        eventually(lambda: fallback(member.urls), STORED)
+
+
 def test_a_callback_gets_the_saved_state_early_if_the_program_does_not_wait(member, monkeypatch):
     run_script(member.urls)
     member.kill_member(0)

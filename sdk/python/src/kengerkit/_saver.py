@@ -22,6 +22,8 @@ log = logging.getLogger("kengerkit")
 PAUSE_MIN = 0.2
 #: All processes together rewrite a file at this rate at most: about every 5 seconds with 10,000 nodes.
 BYTES_PER_SECOND = 150_000
+#: Seconds between two looks for the file while there is nothing to save, as during an outage.
+LOOK_INTERVAL = 5.0
 #: Seconds before a failed write is retried.
 RETRY_AFTER = 5.0
 #: A file with a later revision is replaced if no process has confirmed it for this many seconds. The registry has then
@@ -40,6 +42,7 @@ class Saver(Generic[State]):
         self._pid = os.getpid()
         #: With the name of its file.
         self._latest: Optional[tuple[str, Snapshot[State]]] = None
+        self._path: Optional[Path] = None
         self._has_work = threading.Event()
         self._is_urgent = threading.Event()
         self._is_stopped = False
@@ -78,7 +81,7 @@ class Saver(Generic[State]):
 
     def _run(self) -> None:
         # A greenlet survives a fork.
-        while self._has_work.wait() and os.getpid() == self._pid:
+        while self._wait_for_work():
             self._has_work.clear()
             is_urgent = self._is_urgent.is_set()
             self._is_urgent.clear()
@@ -102,13 +105,20 @@ class Saver(Generic[State]):
             self._is_urgent.wait(max(delay, PAUSE_MIN))
         _exit.forget(self._thread)
 
+    def _wait_for_work(self) -> bool:
+        """Returns False in a child. A file that has disappeared is work: logind empties /dev/shm at a logout."""
+        while not self._has_work.wait(LOOK_INTERVAL) and os.getpid() == self._pid:
+            if self._latest and self._path and not os.path.exists(self._path):
+                break
+        return os.getpid() == self._pid
+
     def _save(self, is_urgent: bool) -> float:
         """Returns the seconds until the file may be rewritten, or 0 if nothing is left to do."""
         if (latest := self._latest) is None:
             return 0
         name, snapshot = latest
         self._cache.delete_leftovers()
-        path = self._cache.folder() / name
+        path = self._path = self._cache.folder() / name
         if time.monotonic() >= self._next_cleanup:
             self._next_cleanup = time.monotonic() + CLEANUP_INTERVAL
             self._cache.delete_expired()
