@@ -49,6 +49,9 @@ def key():
         ("int", 0, 0),
         ("int", -(2**63), -(2**63)),
         ("int", Level.HIGH, 3),
+        ("int", "40", 40),
+        ("int", 40.0, 40),
+        ("float", "2.5", 2.5),
         ("float", 0.25, 0.25),
         ("float", 2, 2.0),
         ("json", {"b": [None]}, {"b": [None]}),
@@ -72,12 +75,8 @@ def test_an_entry_keeps_a_type_that_the_value_fits(config, key, value_type, valu
         (None, [False, "str"], "false"),
         (None, [5], "5"),
         ("str", [5], "5"),
-        ("int", ["5"], "5"),
         ("json", ["text"], "text"),
-        ("int", [2.5], "2.5"),
-        ("int", [2**63], str(2**63)),
-        ("int", [None], "1"),
-        ("float", [2**53 + 1], str(2**53 + 1)),
+        ("int", [2.5, "str"], "2.5"),
         ("bool", [False, "str"], "false"),
     ],
 )
@@ -132,11 +131,16 @@ def test_a_named_type_replaces_the_stored_one(config, key):
     assert stored(config, key) == ("float", "2.0")
 
 
-def test_a_list_does_not_replace_a_number(config, key):
-    config.set(key, 1, "int")
-    with pytest.raises(ValidationError):
-        config.set_or_update(key, [2])
-    assert stored(config, key) == ("int", "1")
+@pytest.mark.parametrize(
+    ("value_type", "value"),
+    [*[("int", value) for value in (2.5, "2.5", "many", 2**63, None, [2])], ("float", 2**53 + 1), ("float", "")],
+)
+def test_a_number_does_not_become_another_type(config, key, value_type, value):
+    config.set(key, FIRST_VALUES[value_type], value_type)
+    for write in (lambda: config.set_or_update(key, value), lambda: config.batch({key: value})):
+        with pytest.raises(ValidationError):
+            write()
+    assert stored(config, key) == (value_type, repr(FIRST_VALUES[value_type]))
 
 
 def interrupt(config, interruptions):
@@ -357,7 +361,7 @@ def test_a_batch_keeps_the_types_of_its_values_and_has_conditions(config, key):
     with pytest.raises(TypeError, match="for each key"):
         config.batch({key: 3}, if_revision=0)
     with pytest.raises(ValidationError, match="64 bits"):
-        config.batch({key: [10**24 + 1]})
+        config.batch({f"{key}.json": [10**24 + 1]})
 
     assert config.batch(delete=[key, f"{key}.missing"], if_revision={key: done["revision"]})["changed"] == [key]
 

@@ -46,6 +46,24 @@ async fn a_batch_keeps_types_and_is_undone_as_a_whole() {
 }
 
 #[tokio::test]
+async fn a_new_key_needs_a_type_for_true_and_false() {
+    let cluster = Cluster::start(1).await;
+    for line in
+        ["config set shop.flag false", "config set shop.flag TRUE", "config batch shop.a=1 shop.flag=False"]
+    {
+        let (code, _, err) = cluster.ctl(line).await;
+        assert!(code == 64 && err.contains("--type bool"), "{line}: {err}");
+    }
+    assert_eq!(entries(&cluster).await, [Value::Null; 0]);
+
+    cluster.json("config set shop.flag false --type bool").await;
+    cluster.json("config set shop.word false --type str").await;
+    cluster.json("config batch shop.flag=true shop.word=true shop.x=falsehood").await;
+    let values = Vec::from_iter(entries(&cluster).await.iter().map(|entry| entry[2].clone()));
+    assert_eq!(values, [json!(true), json!("true"), json!("falsehood")]);
+}
+
+#[tokio::test]
 async fn an_export_and_a_list_restore_each_entry_but_the_tokens() {
     let source = Cluster::start(1).await;
     let put = |key, value_type, value| json!({"key": key, "value_type": value_type, "value": value, "description": key});

@@ -22,6 +22,7 @@ RESTARTS_MAX = 5
 LOST_RACE = ("config_exists", "config_not_found", "revision_mismatch")
 #: The API reads any other integer as a float, because JavaScript writes large floats without a fraction.
 API_INTEGERS = range(-(2**63), 2**64)
+NUMBER_TYPES = ("int", "float")
 
 
 class _UnnamedType(str):
@@ -126,8 +127,8 @@ class ConfigClient:
     ) -> dict[str, Any]:
         """Adds the key, or changes it if it exists. Returns its entry.
 
-        Without `value_type`, an entry keeps its type if the value is no string and fits that type. Otherwise the type
-        is as for `set`. Raises ValidationError if that would change the type from or to `bool`.
+        Without `value_type`, a `bool`, `int` or `float` keeps its type, and raises ValidationError for a value that
+        it cannot hold. A `json` keeps it unless the value is a string. Otherwise the type is as for `set`.
         """
         for _ in range(RESTARTS_MAX):
             try:
@@ -148,8 +149,8 @@ class ConfigClient:
     ) -> dict[str, Any]:
         """Sets and deletes several keys: all in one revision, or none. Returns `revision` and the `changed` keys.
 
-        Unless `value_types` names a key's type, its entry is read first, and keeps its type if the value fits it.
-        Otherwise it gets the value's own type; a change from or to `bool` raises ValidationError.
+        Unless `value_types` names a key's type, its entry is read first, and keeps its type as in `set_or_update`.
+        Otherwise it gets the value's own type.
         `if_revision` has the `mod_revision` that a key must have; 0 if it must not exist.
         """
         if isinstance(delete, str):
@@ -184,8 +185,8 @@ class ConfigClient:
         if detail is None:
             return self.set(key, value, value_type, description)
         if value_type is _UNNAMED_TYPE:
-            _check_bool(detail, value)
-        if value_type is not _UNNAMED_TYPE or isinstance(value, str):
+            value = _for_entry(detail, value)
+        if value_type is not _UNNAMED_TYPE or (isinstance(value, str) and detail.get("value_type") not in NUMBER_TYPES):
             return self.update(detail["id"], value, value_type, description)
 
         if _fits(value, detail.get("value_type")):
@@ -200,7 +201,7 @@ class ConfigClient:
     def _batch_put(self, key: str, value: Any, value_type: Optional[str]) -> dict[str, Any]:
         if value_type is None:
             entry = self.get_detail(key) or {}
-            _check_bool(entry, value)
+            value = _for_entry(entry, value)
             value_type = entry["value_type"] if _fits(value, entry.get("value_type")) else _own_type(value)
         return {"key": key, "value": _exact(value, value_type), "value_type": value_type}
 
@@ -260,21 +261,28 @@ def _depends_on_type(value: Any) -> bool:
 
 
 def _type_to_keep(entry: dict[str, Any], value: Any) -> Optional[str]:
-    _check_bool(entry, value)
-    if entry.get("value_type") == "float" and not _fits(value, "float"):
+    if entry.get("value_type") == "float" and not (isinstance(value, bool) or _fits(value, "float")):
         raise _inexact(value, "has too many digits for the entry's type float")
+    _for_entry(entry, value)
     return entry.get("value_type")
 
 
-def _check_bool(entry: dict[str, Any], value: Any) -> None:
-    """As a string, `False` or `0` would be true."""
+def _for_entry(entry: dict[str, Any], value: Any) -> Any:
+    """Raises if a bool or a number would become a string. As such, `False` or `0` would be true."""
     value_type = entry.get("value_type")
-    if value_type and (value_type == "bool" or isinstance(value, bool)) and not _fits(value, value_type):
+    if value_type == "int" and isinstance(value, float) and value.is_integer():
+        value = int(value)
+    if (
+        value_type
+        and (value_type in ("bool", *NUMBER_TYPES) or isinstance(value, bool))
+        and not _fits(value, value_type)
+    ):
         message = (
-            f"the entry {entry['key']!r} has the type {value_type}, which does not hold a value of the type "
+            f"the entry {entry['key']!r} has the type {value_type}, which does not hold this value of the type "
             f"{type(value).__name__}; convert the value, or name the entry's new type with value_type"
         )
         raise ValidationError(message, 400, error="invalid_argument")
+    return value
 
 
 def _inexact(integer: int, why: str) -> ValidationError:
@@ -283,9 +291,12 @@ def _inexact(integer: int, why: str) -> ValidationError:
 
 
 def _fits(value: Any, value_type: Optional[str]) -> bool:
-    """Returns whether the type holds a value that is no string, without loss."""
+    """Returns whether the type holds a value without loss."""
     if value_type == "json":
         return True
+    # The registry converts the text, or rejects it.
+    if isinstance(value, str):
+        return value_type in NUMBER_TYPES
     # In Python, a bool is also an int.
     if isinstance(value, bool):
         return value_type == "bool"

@@ -5,10 +5,11 @@ use std::path::Path;
 
 use kenger_sdk::Client;
 use kenger_types::api::{ConfigBatch, ConfigPut, ConfigRemoval};
-use kenger_types::config::{ConfigValue, ValueType, typed_value};
+use kenger_types::config::{ConfigValue, typed_value};
 use kenger_types::limits::BATCH_BODY_MAX_BYTES;
 use kenger_types::{Invalid, parse};
 
+use super::type_of_new;
 use crate::args::ConfigBatchArgs;
 use crate::error::CommandError;
 use crate::input;
@@ -51,7 +52,10 @@ fn read(file: &Path) -> Result<ConfigBatch, Invalid> {
 async fn from_flags(client: &Client, args: ConfigBatchArgs) -> Result<ConfigBatch, CommandError> {
     let mut batch = ConfigBatch::default();
     for (key, text) in args.set {
-        let value_type = client.config_entry(&key).await?.map_or(ValueType::Str, |entry| entry.value_type);
+        let value_type = match client.config_entry(&key).await? {
+            Some(entry) => entry.value_type,
+            None => type_of_new(&key, &text)?,
+        };
         let value = typed_value(value_type, text).and_then(|value| ConfigValue::new(value_type, &value));
         let value = value.map_err(|error| Invalid(format!("{key:?}: {error}")))?;
         batch.put.push(ConfigPut::new(key, value));

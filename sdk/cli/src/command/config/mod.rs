@@ -14,7 +14,7 @@ use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate};
 use kenger_types::config::{ConfigEntry, ValueType, typed_value};
 use kenger_types::limits::{CONFIG_MAX_ENTRIES, CONFIG_VALUE_MAX_BYTES};
 use kenger_types::token::KeyPrefix;
-use kenger_types::{ConfigKey, Revision};
+use kenger_types::{ConfigKey, Revision, parse};
 use serde_json::json;
 
 use super::{consistency, remark_staleness, watch};
@@ -105,7 +105,10 @@ async fn set(client: &Client, args: ConfigSetArgs, output: Output) -> Result<(),
         (None, None) => return Err(CommandError::Usage("give the value or --file".to_owned())),
     };
     let before = find(client, &key, false, output).await?;
-    let value_type = value_type.or(before.as_ref().map(|entry| entry.value_type)).unwrap_or(ValueType::Str);
+    let value_type = match value_type.or(before.as_ref().map(|entry| entry.value_type)) {
+        Some(known) => known,
+        None => type_of_new(&key, &text)?,
+    };
     let value = typed_value(value_type, text)?;
     let entry = match (before, condition.if_revision) {
         (Some(_), if_revision) => {
@@ -120,6 +123,17 @@ async fn set(client: &Client, args: ConfigSetArgs, output: Output) -> Result<(),
         (None, Some(_)) => return Err(not_found(&key)),
     };
     output.done(&entry, || format!("{} set (revision {})", entry.key, entry.mod_revision))
+}
+
+/// Returns the type of a new entry for which the command names none.
+fn type_of_new(key: &ConfigKey, text: &str) -> Result<ValueType, CommandError> {
+    if ["true", "false"].iter().any(|word| parse::is_keyword(text, word)) {
+        return Err(CommandError::Usage(format!(
+            "{key:?} is new, and as a string, false would be true in most programs; add it with `config set` and --type bool, or \
+             --type str"
+        )));
+    }
+    Ok(ValueType::Str)
 }
 
 /// Reads a file, or standard input for `-`.
