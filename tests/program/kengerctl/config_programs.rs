@@ -51,6 +51,19 @@ async fn exec_waits_for_the_registry_and_becomes_the_program() {
 }
 
 #[tokio::test]
+async fn exec_keeps_the_spelling_of_names_and_lets_a_later_prefix_override() {
+    let cluster = Cluster::start(1).await;
+    cluster
+        .json("config batch all.own_proxy=a all.OWN_PROXY=b all.SAML2_IDP_x509=c all.db_url=d shop.db.url=e")
+        .await;
+    let mut command = cluster.command("config exec all. shop. -- sh -c");
+    let output =
+        command.arg("echo $own_proxy $OWN_PROXY $SAML2_IDP_x509 $SAML2_IDP_X509 $db_url,$DB_URL").output();
+    assert_eq!(text(&output.await.unwrap().stdout), "a b c c ,e\n");
+    assert_eq!(cluster.ctl("config exec all. shpo. -- true").await.0, 66);
+}
+
+#[tokio::test]
 async fn exec_reads_the_registry_of_its_kenger_run() {
     let cluster = Cluster::start(1).await;
     cluster.json("config set shop.db staging").await;

@@ -137,9 +137,9 @@ Examples:
   kengerctl config exec shop. -- node server.js
   kenger run --ns shop --port auto -- kengerctl config exec shop. -- node server.js")]
 pub(crate) struct ConfigExecArgs {
-    /// Start of the keys. With shop., the entry shop.db.url becomes the variable DB_URL
-    #[arg(value_parser = variable_prefix)]
-    pub(crate) prefix: KeyPrefix,
+    /// Start of the keys. With shop., the entry shop.db.url becomes the variable DB_URL. A later prefix overrides an earlier one
+    #[arg(value_name = "PREFIX", required = true, value_parser = variable_prefix)]
+    pub(crate) prefixes: Vec<KeyPrefix>,
     /// Program and arguments, which replace this process
     #[arg(last = true, required = true, value_name = "PROGRAM")]
     pub(crate) command: Vec<OsString>,

@@ -20,27 +20,29 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Linux starts no program with a longer `NAME=VALUE` (`MAX_ARG_STRLEN`, which includes the final NUL).
 const VARIABLE_MAX_BYTES: usize = (128 << 10) - 1;
 
+#[derive(Clone)]
+struct Variable {
+    key: ConfigKey,
+    value: String,
+}
+
+type Variables = BTreeMap<String, Variable>;
+
 /// Returns only if the program cannot start.
 pub(super) async fn run(client: &Client, args: ConfigExecArgs, output: Output) -> Result<(), CommandError> {
-    let ConfigExecArgs { prefix, command, stale } = args;
-    let mut entries = read_patiently(client, &prefix, stale.stale, output).await?;
-    // Consul stores a folder as an empty value.
-    entries.retain(|entry| !(entry.key.as_str().ends_with('/') && entry.value == ""));
-    if entries.is_empty() {
-        return Err(CommandError::NotFound(format!("there are no configuration keys {prefix}")));
+    let ConfigExecArgs { prefixes, command, stale } = args;
+    let mut variables = Variables::new();
+    for prefix in &prefixes {
+        let entries = read_patiently(client, prefix, stale.stale, output).await?;
+        let layer = variables_of(prefix, &entries)?;
+        // All spellings of a name go, or the program might read the overridden one.
+        variables.retain(|name, _| !layer.contains_key(&name.to_ascii_uppercase()));
+        variables.extend(layer);
     }
 
     let mut program = Command::new(&command[0]);
     program.args(&command[1..]);
-    let mut keys: BTreeMap<String, &ConfigKey> = BTreeMap::new();
-    for entry in &entries {
-        let key = &entry.key;
-        let (name, value) =
-            variable(&prefix, entry).map_err(|why| CommandError::Usage(format!("{key:?}: {why}")))?;
-        if let Some(other) = keys.insert(name.clone(), key) {
-            let message = format!("{other:?} and {key:?} would both set the variable {name}; delete one");
-            return Err(CommandError::Conflict(message));
-        }
+    for (name, Variable { key, value }) in variables {
         if env::var_os(&name).is_some_and(|existing| existing != *value) {
             let message =
                 format!("{key:?} would change the variable {name}; delete the key, or unset the variable");
@@ -51,6 +53,39 @@ pub(super) async fn run(client: &Client, args: ConfigExecArgs, output: Output) -
 
     let error = replace_process(&mut program);
     Err(CommandError::Other(format!("cannot run {:?}: {error}", command[0])))
+}
+
+/// Each entry has a name in upper case, and also that of its key if a shell could use it. So `no_proxy` leaves `NO_PROXY` to a key
+/// with that spelling.
+fn variables_of(prefix: &KeyPrefix, entries: &[ConfigEntry]) -> Result<Variables, CommandError> {
+    let mut spelled = Variables::new();
+    let mut derived = Vec::new();
+    // Consul stores a folder as an empty value.
+    for entry in entries.iter().filter(|entry| !(entry.key.as_str().ends_with('/') && entry.value == "")) {
+        let key = entry.key.clone();
+        let (name, value) =
+            variable(prefix, entry).map_err(|why| CommandError::Usage(format!("{key:?}: {why}")))?;
+        let rest = key.as_str()[prefix.as_str().len()..].to_owned();
+        let is_name = rest.eq_ignore_ascii_case(&name);
+        let variable = Variable { key, value };
+        spelled.extend(is_name.then(|| (rest, variable.clone())));
+        derived.push((name, variable, is_name));
+    }
+    if derived.is_empty() {
+        return Err(CommandError::NotFound(format!("there are no configuration keys {prefix}")));
+    }
+
+    let mut variables = spelled.clone();
+    for (name, variable, _) in
+        derived.into_iter().filter(|(name, _, is_name)| !(*is_name && spelled.contains_key(name)))
+    {
+        let key = variable.key.clone();
+        if let Some(Variable { key: other, .. }) = variables.insert(name.clone(), variable) {
+            let message = format!("{other:?} and {key:?} would both set the variable {name}; delete one");
+            return Err(CommandError::Conflict(message));
+        }
+    }
+    Ok(variables)
 }
 
 /// After a boot, the registry may start later than this command.
@@ -75,7 +110,7 @@ async fn read_patiently(
     result
 }
 
-/// Returns the name and the value.
+/// Returns the name in upper case, and the value.
 fn variable(prefix: &KeyPrefix, entry: &ConfigEntry) -> Result<(String, String), String> {
     let rest = &entry.key.as_str()[prefix.as_str().len()..];
     if rest.is_empty() {
