@@ -30,7 +30,7 @@ def test_rollbacks_and_a_restore(lab, machine):
 
     machine.write("/.env", f"DB=$STATE_DIRECTORY/db\nURL=\"file:${{DB}}\"\nHASH={HASH}\nRAW='$DB'\n")
     from_file = "kenger app set shop --now --env-file /.env"
-    assert re.findall(r"value of (\w+)", machine.sh(from_file)) == ["DB", "URL"]
+    assert "line 1: DB has a reference" in machine.sh(from_file, code=64)
     machine.sh(f"{from_file} --expand-env KEY={shlex.quote(SECRET)}")
     restore(lab, machine)
 

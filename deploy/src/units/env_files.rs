@@ -28,6 +28,9 @@ pub(super) struct EnvFiles {
     earlier: Vec<EarlierFile>,
     /// A deployment has said that it does not read the earlier files.
     has_warned: bool,
+    /// The names and digests of the lines that such a release has deployed. They keep its reading until they are edited.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    earlier_lines: BTreeSet<(String, String)>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -120,7 +123,8 @@ impl EarlierFile {
 impl EnvFiles {
     /// Converts the record of release 0.13 or earlier. Which of several files count, only the next deployment can tell.
     pub(super) fn of_earlier_release(earlier: Vec<EarlierFile>) -> Self {
-        let mut files = Self { earlier, ..Self::default() };
+        let earlier_lines = earlier.iter().flat_map(|file| file.digests.clone()).collect();
+        let mut files = Self { earlier, earlier_lines, ..Self::default() };
         if files.earlier.len() == 1 {
             files.adopt_earlier(|_| true);
         }
@@ -176,7 +180,7 @@ impl EnvFiles {
         if sources.is_empty() {
             inputs.splice(..0, self.read_remembered(&mut reading)?);
         } else {
-            self.replace_sources(sources, &inputs, empty_pipe, &mut reading);
+            self.replace_sources(sources, &inputs, empty_pipe.as_deref(), &mut reading);
         }
         self.compare(inputs, &mut reading);
         Ok(reading)
@@ -249,7 +253,7 @@ impl EnvFiles {
         &mut self,
         sources: Vec<Source>,
         inputs: &[Input],
-        empty_pipe: Option<PathBuf>,
+        empty_pipe: Option<&Path>,
         reading: &mut Reading,
     ) {
         let previous = mem::replace(&mut self.sources, sources);
@@ -274,8 +278,8 @@ impl EnvFiles {
             let has_line = suppliers.clone().next().is_some();
             let is_piped =
                 suppliers.any(|input| input.source.is_some_and(|index| is_pipe(&self.sources[index])));
-            if let Some(pipe) = empty_pipe.clone().filter(|_| is_pipe(source) && !is_piped) {
-                reading.endangered.insert(name.clone(), Omission::EmptyPipe(pipe));
+            if let Some(pipe) = empty_pipe.filter(|_| is_pipe(source) && !is_piped) {
+                reading.endangered.insert(name.clone(), Omission::EmptyPipe(pipe.into()));
             } else if origin.source.is_none() && !has_line {
                 match source.existing_file().filter(|path| !may_be_planted(path)) {
                     Some(path) => drop(reading.endangered.insert(name.clone(), Omission::File(path.into()))),
@@ -316,8 +320,16 @@ impl EnvFiles {
                 .insert(name, Origin { digest, source, is_overridden: was_overridden && !has_changed });
         }
 
+        let lines = || inputs.iter().flat_map(|input| &input.lines);
+        let unchanged = BTreeSet::from_iter(lines().map(|line| (line.name.clone(), digest(line))));
+        let is_edited = |name: &String| changed.contains(name) || reading.deleted.contains(name);
+        self.earlier_lines.retain(|line| unchanged.contains(line) || !is_edited(&line.0));
+
         for Input { source, lines, is_expanded } in inputs {
-            for variable in lines {
+            for mut variable in lines {
+                if self.earlier_lines.contains(&(variable.name.clone(), digest(&variable))) {
+                    variable.line = None;
+                }
                 if source.is_none() {
                     self.disown(&variable.name);
                 }

@@ -17,16 +17,18 @@ const SYSTEMD_ESCAPES: &[char] = &['"', '\\', '`', '$'];
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Variable {
     pub(super) name: String,
+    /// For a line of a `.env` file, as release 0.13 read it.
     pub(super) value: String,
     /// The user has written the value just now, and not between single quotes.
     pub(super) may_expand: bool,
+    pub(super) line: Option<Box<Assignment>>,
 }
 
 impl Variable {
     pub(super) fn new(name: &str, value: String) -> Result<Self, String> {
         let name = name.trim_start_matches(INERT_PREFIX);
         env_file::check(name, &value)?;
-        Ok(Self { name: name.to_owned(), value, may_expand: false })
+        Ok(Self { name: name.to_owned(), value, may_expand: false, line: None })
     }
 
     /// Reads `NAME=VALUE`, or `NAME` for a variable of this process.
@@ -63,7 +65,18 @@ pub(super) fn read(path: &Path) -> Result<Vec<Variable>, Invalid> {
         return read_installed(path);
     }
 
-    variables(path, env_file::dotenv(&parse::read_text(path)?), true)
+    let in_file = |error: Invalid| Invalid(format!("{}, {error}", path.display()));
+    let convert = |line: Assignment| {
+        let variable =
+            Variable::new(&line.name, line.earlier_value.clone()).map_err(|why| in_file(Invalid(why)))?;
+        let line = Assignment {
+            value: line.value.map_err(in_file),
+            template: line.template.map_err(in_file),
+            ..line
+        };
+        Ok(Variable { may_expand: !line.is_literal, line: Some(Box::new(line)), ..variable })
+    };
+    env_file::dotenv(&parse::read_text(path)?).map_err(in_file)?.into_iter().map(convert).collect()
 }
 
 /// Recognizes the files of [`install`]. `kenger restore` names one in the command that it prints.
@@ -93,7 +106,10 @@ pub(super) fn renaming_option(variables: &[Variable]) -> Option<String> {
 pub(super) fn read_installed(path: &Path) -> Result<Vec<Variable>, Invalid> {
     let text =
         std::fs::read_to_string(path).map_err(|error| Invalid(format!("{}: {error}", path.display())))?;
-    variables(path, env_file::with_escapes(&text, SYSTEMD_ESCAPES), false)
+    let convert = |(name, value): (String, _)| Variable::new(&name, value).map_err(Invalid);
+    let pairs = env_file::with_escapes(&text, SYSTEMD_ESCAPES);
+    let variables = pairs.and_then(|pairs| pairs.into_iter().map(convert).collect());
+    variables.map_err(|error| Invalid(format!("{}, {error}", path.display())))
 }
 
 /// Sorts variables by name, and keeps the last value of each.
@@ -102,21 +118,6 @@ pub(super) fn merge(mut variables: Vec<Variable>) -> Vec<Variable> {
     variables.sort_by(|a, b| a.name.cmp(&b.name));
     variables.dedup_by(|a, b| a.name == b.name);
     variables
-}
-
-fn variables(
-    path: &Path,
-    parsed: Result<Vec<Assignment>, Invalid>,
-    may_expand: bool,
-) -> Result<Vec<Variable>, Invalid> {
-    let convert = |Assignment { name, value, is_literal }| {
-        Ok(Variable {
-            may_expand: may_expand && !is_literal,
-            ..Variable::new(&name, value).map_err(Invalid)?
-        })
-    };
-    let variables = parsed.and_then(|assignments| assignments.into_iter().map(convert).collect());
-    variables.map_err(|error| Invalid(format!("{}, {error}", path.display())))
 }
 
 #[cfg(test)]

@@ -22,7 +22,6 @@ mod diagnosis;
 mod directories;
 mod env_files;
 mod environment;
-mod expansion;
 mod files;
 mod hand_over;
 mod history;

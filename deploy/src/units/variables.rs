@@ -5,13 +5,14 @@ use std::path::PathBuf;
 
 use clap::Args;
 use kenger_types::inventory::{SettingsDifference, VersionSettings};
+use kenger_types::parse::template::{ExpansionError, Template};
 use kenger_types::text::shell_word;
 
 use super::definition::Definition;
 use super::env_files::{Omission, Reading};
 use super::environment::{self, Variable};
 use super::links::{self, Link};
-use super::{expansion, names};
+use super::names;
 use crate::machine::inventory;
 use crate::process::terminal::{say, warn};
 use crate::{CommandError, Result};
@@ -180,15 +181,37 @@ fn provided(definition: &Definition) -> Result<Vec<Variable>> {
 }
 
 fn evaluate(written: &Variable, expands: bool, known: &[Variable]) -> Result<Variable> {
-    let value = match written.may_expand && expands {
-        true => expansion::expand(written, known).map_err(CommandError::Usage)?,
-        false => written.value.clone(),
+    let expand = |template: &Template| {
+        template.expand(|name| value_of(name, known)).map_err(|error| {
+            let remedy = "; set that, or use single quotes in an --env-file";
+            let remedy = if error == ExpansionError::Unknown { remedy } else { "" };
+            CommandError::Usage(format!("{} {error}{remedy}", written.name))
+        })
     };
-    Ok(Variable { name: written.name.clone(), value, may_expand: false })
+    let value = match &written.line {
+        Some(line) if expands => expand(&line.template.clone()?)?,
+        Some(line) => line.value.clone().map_err(|error| {
+            let can_expand = line.template.as_ref().is_ok_and(|template| expand(template).is_ok());
+            CommandError::Usage(format!(
+                "{error}{}",
+                if can_expand { "; to substitute it, add --expand-env" } else { "" }
+            ))
+        })?,
+        None if written.may_expand && expands => expand(&Template::new(written.value.clone()))?,
+        None => written.value.clone(),
+    };
+    Ok(Variable { name: written.name.clone(), value, may_expand: false, line: None })
 }
 
+fn value_of<'a>(name: &str, known: &'a [Variable]) -> Option<&'a str> {
+    known.iter().rfind(|variable| variable.name == name).map(|variable| variable.value.as_str())
+}
+
+/// Warns of a flag, or of a line that release 0.13 has deployed.
 fn literal_reference(written: &Variable, expands: bool, known: &[Variable]) -> Option<String> {
-    (written.may_expand && !expands && !expansion::references(&written.value, known).is_empty())
+    let template = Template::new(written.value.clone());
+    let has_reference = !template.references(|name| value_of(name, known).is_some()).is_empty();
+    (written.may_expand && written.line.is_none() && !expands && has_reference)
         .then(|| format!("$… in the value of {} is not substituted without --expand-env", written.name))
 }
 

@@ -125,14 +125,18 @@ async fn a_dotenv_file_is_imported_under_a_prefix() {
         assert_eq!(cluster.ctl(&format!("{import} --prefix shop")).await.0, 64);
 
         let (code, _, err) = cluster.ctl(&format!("{import} --prefix shop.")).await;
-        assert!(code == 0 && err.contains("db_url is not substituted"), "{err}");
+        assert!(code == 0, "{err}");
         let expected = [
             json!(["shop.CODE", "str", "007", ""]),
             json!(["shop.LIMIT", "int", 7, "max"]),
-            json!(["shop.db_url", "str", "a\n${LIMIT}", ""]),
+            json!(["shop.db_url", "str", "a\n7", ""]),
         ];
         assert_eq!(entries(&cluster).await, expected);
     }
+
+    let (code, _, err) =
+        cluster.ctl(&format!("config import {} --prefix a.", file(&cluster, "A=1\nB=${PATH}"))).await;
+    assert!(code == 64 && err.contains("line 2: B has a reference"), "{err}");
 }
 
 #[tokio::test]

@@ -1,9 +1,11 @@
 //! Runs sequences of edits and commands, and compares the resulting variables.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 
 use clap::Parser;
+use sha2::{Digest, Sha256};
 
 use super::*;
 use crate::units::env_files::EnvFiles;
@@ -138,6 +140,49 @@ fn a_reference_follows_the_line_that_it_names() {
         let steps =
             format!("a: KEY=1 URL=db:$KEY PATH=$PATH:bin; deploy --env-file @/a --expand-env; {steps}");
         assert_eq!(after(&steps), expected, "{steps}");
+    }
+}
+
+#[test]
+fn a_file_is_read_as_an_import_reads_it() {
+    let first = r#"a: APP=shop FROM="${APP}" PASSWORD="a\$B"; deploy --env-file @/a"#;
+    assert_eq!(after(first), "APP=shop FROM=shop PASSWORD=a$B");
+    assert_eq!(after(&format!("{first} --expand-env")), "APP=shop FROM=shop PASSWORD=a$B");
+    assert_eq!(after(&format!(r#"{first}; a: APP=blog FROM="${{APP}}"; deploy"#)), "APP=blog FROM=blog");
+
+    let steps = "a: A=1 DB=$STATE_DIRECTORY/db; deploy --env-file @/a";
+    let error = run(&TestTree::new(&[]), &mut Definition::example("/srv".as_ref()), steps).unwrap_err();
+    let error = error.describe().0;
+    assert!(
+        error.contains("/a, line 2: DB has a reference") && error.ends_with("add --expand-env"),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_line_that_release_0_13_has_deployed_keeps_its_value_until_it_is_edited() {
+    let deployed = [("A", "1"), ("KEY", "${A}"), ("OTHER", "${MISSING}"), ("PASSWORD", r"a\$b")];
+    let digests =
+        BTreeMap::from(deployed.map(|(name, value)| (name, format!("{:x}", Sha256::digest(value)))));
+    let stored = serde_json::json!([
+        {"path": "@/a", "is_expanded": false, "digests": digests, "supplied": deployed.map(|(name, _)| name)},
+    ]);
+    let same = r#"OTHER=${MISSING} PASSWORD="a\$b""#;
+    for (steps, key) in [
+        ("deploy; deploy --env-file @/a".to_owned(), "${A}"),
+        ("set --env-file @/a; deploy".to_owned(), "${A}"),
+        (format!("a: A=1 KEY=x${{A}} {same}; deploy"), "x1"),
+        (format!("a: A=1 KEY=x {same}; deploy; a: A=1 KEY=${{A}} {same}; deploy"), "1"),
+    ] {
+        let tree = TestTree::new(&[&format!("a: A=1\nKEY=${{A}}\n{}", same.replace(' ', "\n"))]);
+        let mut definition = Definition::example("/srv".as_ref());
+        definition.variables =
+            deployed.map(|(name, value)| Variable::new(name, value.to_owned()).unwrap()).into();
+        definition.invocation.env_files =
+            EnvFiles::of_earlier_release(serde_json::from_str(&tree.expand(&stored.to_string())).unwrap());
+
+        let expected = format!(r"A=1 KEY={key} OTHER=${{MISSING}} PASSWORD=a\$b");
+        assert_eq!(run(&tree, &mut definition, &steps).unwrap(), expected, "{steps}");
     }
 }
 

@@ -23,6 +23,7 @@ mod lenient;
 mod list;
 mod lossless;
 mod scalar;
+pub mod template;
 mod token;
 
 pub use address::{host_port, socket_address, split_host_port};

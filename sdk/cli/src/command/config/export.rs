@@ -73,7 +73,8 @@ fn render(entries: &[ConfigEntry]) -> Result<String, toml::ser::Error> {
 pub(super) fn parse(text: &str) -> Result<Vec<ConfigPut>, Invalid> {
     // An editor or git may have converted the line ends within a value. The export escapes a real carriage return.
     let tables: BTreeMap<ConfigKey, Toml> =
-        document::parse_toml(&text.replace("\r\n", "\n")).map_err(|error| with_syntax(&error.0))?;
+        document::parse_toml(&text.replace("\r\n", "\n"), document::CONFIG_CONTAINERS_MAX)
+            .map_err(|error| with_syntax(&error.0))?;
 
     let put = |(key, table)| entry(&key, table).map_err(|error| Invalid(format!("{key:?}: {error}")));
     tables.into_iter().map(put).collect()

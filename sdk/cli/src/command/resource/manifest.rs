@@ -55,7 +55,7 @@ pub(super) fn parse(text: &str) -> Result<Manifest, Invalid> {
 }
 
 fn parse_toml(text: &str) -> Result<Manifest, Invalid> {
-    let kinds: Table = document::parse_toml(text)?;
+    let kinds: Table = document::parse_toml(text, document::RESOURCE_CONTAINERS_MAX)?;
 
     let mut manifest = Manifest::new();
     for (kind, resources) in kinds {

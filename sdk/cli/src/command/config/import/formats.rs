@@ -1,11 +1,10 @@
 //! Tells the formats of `config import` apart, and reads `.env` files and the output of `config list -o json`.
 
 use std::collections::BTreeMap;
-use std::env;
 
 use kenger_types::api::ConfigPut;
 use kenger_types::config::{ConfigValue, ValueType, typed_value};
-use kenger_types::parse::env_file::{self, Assignment};
+use kenger_types::parse::env_file;
 use kenger_types::token::KeyPrefix;
 use kenger_types::{ConfigKey, Description, Invalid, parse};
 use serde::Deserialize;
@@ -15,14 +14,8 @@ use super::{Parsed, Stored, consul, nacos};
 use crate::args::ConfigImportArgs;
 use crate::command::config::export;
 use crate::document;
-use crate::output::Output;
 
-pub(super) fn parse(
-    bytes: &[u8],
-    args: &ConfigImportArgs,
-    stored: &Stored,
-    output: Output,
-) -> Parsed<Vec<ConfigPut>> {
+pub(super) fn parse(bytes: &[u8], args: &ConfigImportArgs, stored: &Stored) -> Parsed<Vec<ConfigPut>> {
     if args.prefix.is_none() && bytes.starts_with(b"PK") {
         return nacos::parse(bytes, args.nacos_namespace.as_deref().unwrap_or("public"));
     }
@@ -34,7 +27,7 @@ pub(super) fn parse(
     match &args.prefix {
         // The command before the pipe may have failed.
         _ if text.trim().is_empty() => Err("the file is empty".into()),
-        Some(prefix) => dotenv(&text, prefix, stored, output),
+        Some(prefix) => dotenv(&text, prefix, stored),
         None if document::is_json_list(&text) => json_list(&text, stored),
         None if text.trim_start().starts_with('{') => {
             Err("expected a JSON list, as `kengerctl config list -o json` and `consul kv export` write"
@@ -46,22 +39,13 @@ pub(super) fn parse(
 
 /// As with `--env-file`, the last line with a name counts. As with `config set`, an entry keeps its type: as a string, `false` would
 /// be true in most languages.
-fn dotenv(text: &str, prefix: &KeyPrefix, stored: &Stored, output: Output) -> Parsed<Vec<ConfigPut>> {
-    let lines: BTreeMap<_, _> =
-        env_file::dotenv(text)?.into_iter().map(|line| (line.name.clone(), line)).collect();
+fn dotenv(text: &str, prefix: &KeyPrefix, stored: &Stored) -> Parsed<Vec<ConfigPut>> {
+    let values: BTreeMap<_, _> =
+        env_file::dotenv(text)?.into_iter().map(|line| (line.name, line.value)).collect();
 
     let mut puts = Vec::new();
-    for Assignment { name, value, is_literal } in lines.values() {
-        let refers_to = |rest: &str| {
-            let other = rest.split(|char: char| !char.is_ascii_alphanumeric() && char != '_').next();
-            rest.starts_with('{')
-                || other.is_some_and(|other| lines.contains_key(other) || env::var_os(other).is_some())
-        };
-        if !is_literal && value.split('$').skip(1).any(refers_to) {
-            output.remark(&format!("warning: $… in the value of {name} is not substituted"));
-        }
-
-        let put = dotenv_put(&format!("{}{name}", prefix.as_str()), value, stored);
+    for (name, value) in values {
+        let put = dotenv_put(&format!("{}{name}", prefix.as_str()), &value?, stored);
         puts.push(put.map_err(|error| format!("{name}: {error}"))?);
     }
     Ok(puts)

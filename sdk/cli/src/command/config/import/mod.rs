@@ -48,7 +48,7 @@ pub(super) async fn run(client: &Client, args: ConfigImportArgs, output: Output)
     let page = client.config(&query).await?.data;
     let stored: Stored = page.items.into_iter().map(stored_entry).collect::<Result<_, _>>()?;
 
-    let mut changes = formats::parse(&bytes, &args, &stored, output)
+    let mut changes = formats::parse(&bytes, &args, &stored)
         .and_then(|puts| compare(puts, &stored, output))
         .map_err(|error| CommandError::Usage(format!("{}: {error}", input::name(&args.file))))?;
     // Such an entry would look new, whether or not it exists.
