@@ -1,6 +1,7 @@
 """A view's session behaves as a plain one does, with real frameworks."""
 
 import hashlib
+import io
 import os
 import pickle
 import socket
@@ -146,6 +147,19 @@ def test_authentication_signs_the_real_url(site):
 
     session.auth = sign
     assert session.get("/me", timeout=LIMIT).json()["token"]
+
+
+def test_a_signer_runs_once_and_may_read_the_body(site):
+    urls = []
+
+    def sign(request):
+        urls.append(request.url)
+        request.body = request.body.read()
+        return request
+
+    serve_flask(site)
+    response = site.view().session().get("/me/", data=io.BytesIO(b"text"), auth=sign, timeout=LIMIT)
+    assert (urls, response.request.body, response.request.headers["Content-Length"]) == ([response.url], b"text", "4")
 
 
 def test_authentication_applies_when_a_request_is_prepared_and_can_be_overridden(site):

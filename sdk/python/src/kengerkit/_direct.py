@@ -7,7 +7,6 @@ So a request is prepared once, however many nodes are tried.
 import copy
 import os
 import re
-from functools import partial
 from typing import Any, Callable, NamedTuple, NoReturn, Optional
 from urllib.parse import urljoin, urlsplit
 
@@ -19,7 +18,6 @@ from ._call import Call
 from ._children import never_close
 from ._failures import is_connect_failure
 from ._session import PlainSession
-from ._signing import Signer
 from ._stream import end_with_body
 from .exceptions import NoNodeError
 
@@ -35,6 +33,7 @@ POOLS_MAX = 128
 
 #: Scheme, host in lower case, and port.
 _Origin = tuple[str, str, Optional[int]]
+_Auth = Callable[[requests.PreparedRequest], requests.PreparedRequest]
 
 
 class _NoNodeToConnectError(NoNodeError, requests.ConnectionError):
@@ -59,7 +58,18 @@ class _Route(NamedTuple):
     node: Optional[Node] = None
     #: The program has named the node. So no other one may respond, and the call is no random sample.
     is_named: bool = False
-    signer: Optional[Signer] = None
+    #: Has yet to be applied.
+    auth: Optional[_Auth] = None
+
+
+class _LateAuth:
+    """An authentication that may wait until the node is known, because it may sign the URL."""
+
+    def __init__(self, auth: _Auth) -> None:
+        self.auth = auth
+
+    def __call__(self, request: requests.PreparedRequest) -> requests.PreparedRequest:
+        return self.auth(request)
 
 
 class DirectSession(PlainSession):
@@ -80,6 +90,12 @@ class DirectSession(PlainSession):
     def __getstate__(self) -> NoReturn:
         raise TypeError("the session of a view cannot be copied; call `session()` again")
 
+    def request(self, *positional: Any, **options: Any) -> requests.Response:
+        """The program does not see this request before it is sent, unlike one that it prepares itself."""
+        if callable(auth := options.get("auth") or self.auth):
+            options["auth"] = _LateAuth(auth)
+        return super().request(*positional, **options)
+
     def prepare_request(self, request: requests.Request) -> requests.PreparedRequest:
         url = request.url.decode() if isinstance(request.url, bytes) else str(request.url)
         if not ABSOLUTE_URL.match(url):
@@ -92,9 +108,9 @@ class DirectSession(PlainSession):
 
         request = copy.copy(request)
         request.url = url
-        if callable(auth := request.auth or self.auth):
-            request.auth = signer = Signer(auth)
-            route = route._replace(signer=signer)
+        if isinstance(request.auth, _LateAuth):
+            route = route._replace(auth=request.auth.auth)
+            request.auth = lambda prepared: prepared
         return _with_route(super().prepare_request(request), route)
 
     def get_redirect_target(self, resp: requests.Response) -> Optional[str]:
@@ -163,11 +179,13 @@ class _NodeAdapter(BaseAdapter):
 
     def send(self, request: requests.PreparedRequest, *positional: Any, **options: Any) -> requests.Response:
         route: _Route = getattr(request, "_kenger_route", self.route)
+        _with_route(request, route._replace(auth=None))
         failures: dict[Node, Exception] = {}
         while True:
             call = self._next_call(request.method or "", route, failures)
-            address = partial(_addressed, call.node)
-            addressed = route.signer.sign(request, address) if route.signer else address(request)
+            addressed = _addressed(call.node, request)
+            if route.auth:
+                _authenticate(addressed, route.auth, request)
             try:
                 response = self._send_to(call, addressed, positional, options)
             except Exception as error:
@@ -178,6 +196,9 @@ class _NodeAdapter(BaseAdapter):
                     raise
                 continue
 
+            # A redirect repeats the credentials, and the session runs the hooks that an authentication has added.
+            request.headers, request.body = addressed.headers, addressed.body
+            request.hooks.update(addressed.hooks)
             # Digest authentication sends a copy of the one through the other.
             response.request = request
             response.connection = _NodeAdapter(self._service, self._find, _Route(call.node, route.is_named))  # type: ignore[assignment]
@@ -217,8 +238,19 @@ class _NodeAdapter(BaseAdapter):
 def _addressed(node: Node, request: requests.PreparedRequest) -> requests.PreparedRequest:
     addressed = copy.copy(request)
     addressed.headers = request.headers.copy()
-    addressed.url = (request.url or "").replace(PLACEHOLDER, node.address, 1)
+    url = request.url or ""
+    default_port = f":{DEFAULT_PORTS[url.partition(':')[0]]}"
+    addressed.url = url.replace(PLACEHOLDER, node.address.removesuffix(default_port), 1)
     return addressed
+
+
+def _authenticate(addressed: requests.PreparedRequest, auth: _Auth, original: requests.PreparedRequest) -> None:
+    """Leaves the original ready for another node."""
+    addressed.hooks = {event: list(hooks) for event, hooks in original.hooks.items()}
+    addressed.prepare_auth(auth)
+    # A signer that has read a stream puts its bytes in its place.
+    if not isinstance(original.body, (str, bytes)):
+        original.body = addressed.body
 
 
 def _share_cookies(response: requests.Response, node: Node) -> None:
