@@ -61,3 +61,21 @@ def test_a_client_that_selects_some_nodes_keeps_the_last_of_them(pay):
         assert consul.ports("db", passing=1, **selection) == [pay.sick.port]
     listed = pay.get("/nacos/v1/ns/instance/list?serviceName=queue&clusters=primary&healthyOnly=true")["hosts"]
     assert [instance["port"] for instance in listed] == [pay.sick.port]
+
+
+def test_a_node_that_is_kept_for_a_selection_keeps_the_share_of_its_version(pay):
+    cluster = pay.cluster
+    consul = Client(cluster.api)
+    for service, tag in [(pay.sick, "eu"), (pay.well, "us"), (pay.canary, "eu")]:
+        consul.register("db", service.port, Address=service.host, Tags=[tag], Meta={"version": service.version})
+    cluster.ctl("ns", "update", "db", "--health-path", "/health")
+    cluster.ctl("split", "set", "db", "v1=99", "v2=1")
+    cluster.gateway("db")
+
+    def weights():
+        return [entry["Service"]["Weights"] for entry in consul.get("health/service/db", passing=1, tag="eu").json]
+
+    before = weights()
+    pay.sick.health = 503
+    eventually(lambda: cluster.nodes("db")[pay.sick.address].get("unhealthy"))
+    assert weights() == before

@@ -16,6 +16,8 @@ pub(crate) struct Instance<'a> {
     /// See [`effective_weights`].
     pub(crate) weight: Weight,
     listed_weight: u32,
+    /// It fails the gateways' checks, and the client can do without it. See [`keep_last_selected`].
+    is_unhealthy: bool,
     /// It fails the gateways' checks, and its version has another node. See [`avoided`].
     pub(crate) is_avoided: bool,
     /// The split has no share for its version.
@@ -83,6 +85,7 @@ pub(crate) fn with_portless<'a>(view: &'a View, namespace: &NamespaceRecord) -> 
             data,
             weight: Weight::ZERO,
             listed_weight: 0,
+            is_unhealthy: node.is_unhealthy,
             is_avoided: false,
             lacks_share: standing != Standing::HasShare,
             may_serve: standing.may_serve() || follows_host,
@@ -102,6 +105,7 @@ pub(crate) fn with_portless<'a>(view: &'a View, namespace: &NamespaceRecord) -> 
 /// Stops avoiding the instances whose version has no other one that a client would select. Instances of different `group`s cannot
 /// replace each other.
 pub(crate) fn keep_last_selected<G: Ord>(
+    split: Option<&Split>,
     instances: &mut [Instance<'_>],
     group: impl Fn(&Instance<'_>) -> G,
     is_selected: impl Fn(&Instance<'_>) -> bool,
@@ -113,20 +117,19 @@ pub(crate) fn keep_last_selected<G: Ord>(
     let serving = instances.iter().filter(|it| it.takes_traffic() && it.is_healthy() && is_selected(it));
     let served: BTreeSet<_> = serving.map(key).collect();
 
-    for instance in instances.iter_mut().filter(|it| it.is_avoided && !it.lacks_share) {
-        if !served.contains(&key(instance)) {
-            instance.listed_weight = instance.listed_weight();
-            instance.weight = instance.node.weight();
-            instance.is_avoided = false;
-        }
+    for instance in instances.iter_mut() {
+        instance.is_unhealthy &= served.contains(&key(instance));
     }
+    weigh(split, instances.iter_mut().filter(|it| it.is_online()).collect(), NodeRecord::weight);
 }
 
 /// Divides the traffic among a group of instances.
 pub(crate) fn weigh(split: Option<&Split>, group: Vec<&mut Instance<'_>>, own: fn(&NodeRecord) -> Weight) {
     let weight = |instance: &Instance<'_>| if instance.may_serve { own(instance.node) } else { Weight::ZERO };
-    let candidates: Vec<_> =
-        group.iter().map(|it| Candidate { weight: weight(it), ..it.node.into() }).collect();
+    let candidates: Vec<_> = group
+        .iter()
+        .map(|it| Candidate { weight: weight(it), is_unhealthy: it.is_unhealthy, ..it.node.into() })
+        .collect();
     let weights = effective_weights(split, &candidates);
 
     // Unless an operator has intervened, clients read what they have registered, without the rounding of a scale.
@@ -143,7 +146,7 @@ pub(crate) fn weigh(split: Option<&Split>, group: Vec<&mut Instance<'_>>, own: f
 
     let is_avoided = avoided(&candidates);
     for ((instance, weight), listed) in group.into_iter().zip(weights).zip(weight::whole_numbers(&exact)) {
-        instance.is_avoided = is_avoided(&instance.node.into());
+        instance.is_avoided = instance.is_unhealthy && is_avoided(&instance.node.into());
         instance.weight = weight;
         instance.listed_weight = listed;
     }

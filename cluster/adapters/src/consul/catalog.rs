@@ -207,7 +207,8 @@ async fn of_service<I: IntoIterator<Item = Value>>(
                 let entry = Entry::new(instance, call.datacenter);
                 has_tags(&entry) && render(entry).into_iter().any(is_accepted)
             };
-            keep_last_selected(&mut instances, |_| (), is_selected);
+            let split = view.namespace(&ns)?.and_then(|namespace| namespace.split.as_deref());
+            keep_last_selected(split, &mut instances, |_| (), is_selected);
         }
 
         let entries = instances.iter().map(|instance| Entry::new(instance, call.datacenter)).chain(built_in);

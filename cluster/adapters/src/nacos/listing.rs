@@ -45,7 +45,7 @@ fn own_instances<'a>(view: &'a View, namespace: &NamespaceRecord) -> Vec<(Instan
     let mut all = instance::instances(view, namespace);
     // A client may select a cluster, also after it has received the list.
     let cluster = |it: &Instance<'_>| it.data.nacos.as_ref().map(|origin| origin.cluster.clone());
-    instance::keep_last_selected(&mut all, cluster, |_| true);
+    instance::keep_last_selected(namespace.split.as_deref(), &mut all, cluster, |_| true);
 
     let rpc_ports =
         all.iter_mut().filter(|it| it.data.rpc_only && !it.data.is_down() && !it.node.is_draining);
