@@ -25,7 +25,8 @@ const PATHS_MAX: usize = 4 * StepReport::PATHS_MAX;
 const FRESH_SECONDS: u32 = 2;
 /// A new leader repeats the step if the stable version has failed more than this fraction of it.
 const INHERITED_FAILURES_MAX: f64 = 0.2;
-const MONITORED_SEGMENTS: [&str; 7] = ["health", "healthz", "live", "ping", "ready", "status", "up"];
+const MONITORED_SEGMENTS: [&str; 8] =
+    ["health", "healthz", "live", "metrics", "ping", "ready", "status", "up"];
 /// In an outage, this fraction fails on both versions.
 pub(crate) const OUTAGE_FRACTION: f64 = 0.9;
 
@@ -402,11 +403,11 @@ impl Ledger {
     }
 }
 
-/// Returns whether a pattern is that of a usual health path, whichever the nodes have registered.
+/// Returns whether a pattern is that of a usual health path, whichever the nodes have registered. One with an id is not.
 fn is_monitored(name: &str) -> bool {
     let is_read = name.starts_with("GET /") || name.starts_with("HEAD /");
     let last = name.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
-    is_read && MONITORED_SEGMENTS.contains(&last)
+    is_read && !name.contains('*') && MONITORED_SEGMENTS.contains(&last)
 }
 
 fn add_paths(accounts: &mut BTreeMap<String, Account>, paths: &[PathCounts]) {
