@@ -99,6 +99,15 @@ def test_a_stopped_worker_stays_stopped_through_failed_releases(start):
     assert (states(notes, "worker"), states(notes, "mailer")) == ([("v3", "created")], [("v3", "running")])
 
 
+def test_a_worker_that_a_failed_up_has_only_created_is_started(start):
+    notes = start(with_job(with_database()))
+    notes.edit("v2", "migration")
+    notes.compose("up", "-d", code=1)
+    notes.edit("v3")
+    notes.release("--now")
+    assert states(notes, "worker") == [("v3", "running")]
+
+
 def test_the_advice_comes_with_a_new_mode_and_after_a_failed_overlap(start):
     notes = start(with_database())
     for name, fault, code, is_advised in [("v2", "", 0, True), ("v3", "", 0, False), ("bad", "crash", 76, True)]:

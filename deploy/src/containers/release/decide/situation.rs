@@ -88,8 +88,14 @@ impl<'a> Situation<'a> {
 
     /// Returns true if a service is down because of an operator, and not because of a crash or the unfinished release.
     pub(super) fn is_stopped(&self, name: &str) -> bool {
+        let is_only_created = |name: &str| {
+            let containers = self.snapshot.containers_of(name);
+            !containers.is_empty() && containers.iter().all(|container| container.status == "created")
+        };
         let was_stopped = match self.unfinished.filter(|_| self.is_unfinished(name)) {
             Some(record) => record.stopped.contains(name),
+            // A failed `docker compose up` leaves the service and its workers only created.
+            None if is_only_created(self.service) && is_only_created(name) => false,
             None => self.snapshot.containers_of(name).into_iter().any(Instance::was_stopped),
         };
         was_stopped && !self.snapshot.is_active(name)
