@@ -162,6 +162,27 @@ def test_a_signer_runs_once_and_may_read_the_body(site):
     assert (urls, response.request.body, response.request.headers["Content-Length"]) == ([response.url], b"text", "4")
 
 
+def test_the_hooks_of_a_program_see_no_challenge(site):
+    serve_flask(site)
+    session = site.view().session()
+    session.hooks["response"].append(lambda response, **_: response.raise_for_status())
+    assert session.get("/digest", auth=HTTPDigestAuth("ann", "x"), timeout=LIMIT).status_code == 200
+
+
+def test_what_an_authentication_adds_is_sent_again(site):
+    def add_key(request):
+        request.prepare_url(request.url, {"key": "k"})
+        request.prepare_cookies({"user": "ann"})
+        return request
+
+    serve_flask(site)
+    session = site.view().session()
+    session.auth = add_key
+    assert session.get("/me", timeout=LIMIT).json()["user"] == "ann"
+    assert session.send(session.get("/me/", timeout=LIMIT).request, timeout=LIMIT).url.endswith("/me/?key=k")
+    assert session.request("GET", "/me/", None, None, None, None, None, add_key, LIMIT).json()["user"] == "ann"
+
+
 def test_authentication_applies_when_a_request_is_prepared_and_can_be_overridden(site):
     tokens = iter(["first", "second"])
 

@@ -28,6 +28,8 @@ DEFAULT_PORTS = {"http": 80, "https": 443}
 #: Maximum number of nodes that are tried for one request, and of those that may each take the whole timeout.
 ATTEMPTS_MAX = 10
 TIMEOUTS_MAX = 2
+#: The index of `auth` among the arguments of `Session.request`.
+AUTH_POSITION = 7
 #: The connections to this many nodes stay open.
 POOLS_MAX = 128
 
@@ -92,7 +94,7 @@ class DirectSession(PlainSession):
 
     def request(self, *positional: Any, **options: Any) -> requests.Response:
         """The program does not see this request before it is sent, unlike one that it prepares itself."""
-        if callable(auth := options.get("auth") or self.auth):
+        if len(positional) <= AUTH_POSITION and callable(auth := options.get("auth") or self.auth):
             options["auth"] = _LateAuth(auth)
         return super().request(*positional, **options)
 
@@ -196,9 +198,8 @@ class _NodeAdapter(BaseAdapter):
                     raise
                 continue
 
-            # A redirect repeats the credentials, and the session runs the hooks that an authentication has added.
-            request.headers, request.body = addressed.headers, addressed.body
-            request.hooks.update(addressed.hooks)
+            if route.auth:
+                _keep_credentials(request, addressed)
             # Digest authentication sends a copy of the one through the other.
             response.request = request
             response.connection = _NodeAdapter(self._service, self._find, _Route(call.node, route.is_named))  # type: ignore[assignment]
@@ -246,11 +247,19 @@ def _addressed(node: Node, request: requests.PreparedRequest) -> requests.Prepar
 
 def _authenticate(addressed: requests.PreparedRequest, auth: _Auth, original: requests.PreparedRequest) -> None:
     """Leaves the original ready for another node."""
-    addressed.hooks = {event: list(hooks) for event, hooks in original.hooks.items()}
+    # The hooks of an authentication come first, so that the program's do not see a challenge.
+    addressed.hooks = {event: [] for event in original.hooks}
     addressed.prepare_auth(auth)
+    addressed.prepare_hooks(original.hooks)
     # A signer that has read a stream puts its bytes in its place.
-    if not isinstance(original.body, (str, bytes)):
+    if not isinstance(original.body, (str, bytes, type(None))):
         original.body = addressed.body
+
+
+def _keep_credentials(original: requests.PreparedRequest, sent: requests.PreparedRequest) -> None:
+    """Redirects and hooks send the original again. The session already holds its dictionary of hooks."""
+    original.hooks.update(sent.hooks)
+    vars(original).update(vars(sent), url=_with_placeholder(sent.url or ""), hooks=original.hooks)
 
 
 def _share_cookies(response: requests.Response, node: Node) -> None:
