@@ -40,8 +40,8 @@ pub(crate) struct Pause {
     pub(crate) is_old_stopped: bool,
     /// False for an application without a port.
     pub(crate) is_site: bool,
-    /// Stops the new version until the next deployment or rollback.
-    pub(crate) stop_command: String,
+    /// Stops the new version until the next deployment or rollback. `None` if no part of it runs.
+    pub(crate) stop_command: Option<String>,
 }
 
 /// What the new version does during a pause.
@@ -80,8 +80,8 @@ impl Pause {
         });
         if let Some(old) = self.old.as_ref().filter(|_| self.is_old_stopped) {
             lines.push(format!("{old} stays stopped, because {new} or its job may have changed the data"));
-            if self.activity != Activity::Stopped {
-                lines.push(format!("Before you restore data, stop {new}: {}", self.stop_command));
+            if let Some(command) = &self.stop_command {
+                lines.push(format!("Before you restore data, stop {new}: {command}"));
             }
         }
         lines.push(match &self.old {
@@ -149,7 +149,8 @@ mod tests {
 
     fn advice(activity: Activity, is_site: bool, serving: Option<&[&str]>) -> String {
         let old = Some("v1".parse().unwrap());
-        let pause = Pause { activity, old, is_old_stopped: true, is_site, stop_command: "stop".to_owned() };
+        let stop_command = (activity != Activity::Stopped).then(|| "stop".to_owned());
+        let pause = Pause { activity, old, is_old_stopped: true, is_site, stop_command };
         let serving = serving.map(|all| all.iter().map(ToString::to_string).collect());
         pause.advice(&"v2".parse().unwrap(), serving.as_ref(), "undo")
     }

@@ -245,7 +245,7 @@ impl Backend for Fake<'_> {
             old: None,
             is_old_stopped: false,
             is_site: true,
-            stop_command: String::new(),
+            stop_command: None,
         }))
     }
 

@@ -175,7 +175,8 @@ impl<'a> Guard<'a> {
             is_old_stopped: displaced.is_some(),
             old: displaced.or(self.old.clone()),
             is_site: self.has_port,
-            stop_command: format!("kenger app stop {}", self.unit.namespace),
+            stop_command: (activity != Activity::Stopped)
+                .then(|| format!("kenger app stop {}", self.unit.namespace)),
         }))
     }
 

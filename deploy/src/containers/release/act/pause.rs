@@ -30,12 +30,16 @@ pub(super) async fn after_failure(attempt: &mut Attempt<'_>) -> Result<Option<Pa
     let service = attempt.service();
     let lasting = plan.companions.lasting();
     let started = plan.companions.started(&lasting).map(String::as_str);
+    let stop_command =
+        service.flags.compose_line(&Vec::from_iter(["stop", service.name].into_iter().chain(started)));
+    let is_active_companion = |container: &Container| {
+        container.is_active() && lasting.iter().any(|name| name == container.service())
+    };
     let pause = Pause {
         activity,
         is_site: true,
-        stop_command: service
-            .flags
-            .compose_line(&Vec::from_iter(["stop", service.name].into_iter().chain(started))),
+        stop_command: (activity != Activity::Stopped || containers.iter().any(is_active_companion))
+            .then_some(stop_command),
         old: attempt.way_back.as_ref().map(|way_back| way_back.previous.version.clone()),
         is_old_stopped: stops_first && plan.change.replaces,
     };
