@@ -7,6 +7,7 @@ import pickle
 import socket
 import threading
 
+import fastapi
 import flask
 import pytest
 import requests
@@ -81,7 +82,6 @@ def serve_flask(site, version="v1", port=0):
 
 
 def serve_fastapi(site, port):
-    fastapi = pytest.importorskip("fastapi")
     app = fastapi.FastAPI()
 
     @app.get("/me/")
