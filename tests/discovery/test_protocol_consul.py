@@ -341,7 +341,7 @@ def test_an_outdated_index_gets_the_change_however_short_the_wait(cluster):
 def test_kv_has_the_grants_and_history_of_the_configuration(cluster):
     cluster.ctl("config", "set", "consul/team/secret", "a")
     cluster.ctl("config", "set", "consul/team/limit", "5", "--type", "int")
-    grants = ["--read-config", "consul/team/limit", "--write-config", "consul/team/own/"]
+    grants = ["--read-config", "consul/team/limit*", "--write-config", "consul/team/own/"]
     client = Client(cluster.api, cluster.token("pc-kv", "read", *grants))
 
     assert client.get("kv/", keys="").json == ["team/limit"]

@@ -271,7 +271,7 @@ def test_a_token_publishes_the_dubbo_records_of_its_applications_and_nothing_els
 def test_a_group_lists_the_configurations_that_the_token_may_read(cluster):
     for key in ["p-list/b", "p-list/a", "p-list/a/nested", "p-list2/c"]:
         cluster.ctl("config", "set", f"nacos/public/{key}", key)
-    narrow = cluster.token("p-list", "read", "--read-config", "nacos/public/p-list/b")
+    narrow = cluster.token("p-list", "read", "--read-config", "nacos/public/p-list/b*")
 
     def page(token=ADMIN_TOKEN, **fields):
         body = call(cluster, "GET", "cs/configs", token, search="accurate", dataId="", group="p-list", **fields).json()

@@ -170,7 +170,7 @@ class Site:
         # The tokens of `init` never expire.
         self.operator.give_the_gateway_a_token()
         machine.sh("systemctl restart kenger-gateway")
-        machine.sh("kengerctl token create job --role read --write-config report > /etc/job.token")
+        machine.sh("kengerctl token create job --role read --write-config 'report*' > /etc/job.token")
         machine.sh("kengerctl config set report none")
 
         # Python's `time.sleep` fails under some releases of libfaketime, and the shop needs no date.

@@ -107,8 +107,8 @@ async fn a_restriction_that_no_flag_turns_off_is_lost_only_with_yes() {
 
     let protect = ["route set a.test/admin web --password-file USERS"];
     for (line, file) in [
-        ("apply FILE", outdated.as_str()),
-        ("route apply FILE --prune", &only_root),
+        ("apply FILE --force-conflicts", outdated.as_str()),
+        ("route apply FILE --prune --force-conflicts", &only_root),
         ("route set a.test/admin web --replace", ""),
         ("route set a.test/admin web --replace --allow-from off", ""),
         ("route delete a.test/admin", ""),
@@ -119,7 +119,7 @@ async fn a_restriction_that_no_flag_turns_off_is_lost_only_with_yes() {
 
     run_all(&cluster, &protect).await;
     for (line, expected) in [("apply FILE --dry-run", 73), ("apply FILE --dry-run --yes", 0)] {
-        let (code, errors) = run_with(&cluster, line, &outdated).await;
+        let (code, errors) = run_with(&cluster, &format!("{line} --force-conflicts"), &outdated).await;
         assert!(code == expected && errors.contains(LOSS), "{line}: {code}: {errors}");
     }
     let revision = cluster.json("route list").await[1]["mod_revision"].take();
@@ -259,7 +259,11 @@ async fn only_admins_and_gateways_read_the_secrets_of_routes() {
     ] {
         let token = create_token(&cluster, flags).await;
         for line in ["export", "route list -o json", "history -o json", "history -o wide"] {
-            let (code, out, errors) = cluster.ctl(&format!("{line} --token {token}")).await;
+            let (code, out, errors) = cluster.ctl(&format!("{line} --show-secrets --token {token}")).await;
+            if !gets_secrets && !line.starts_with("history") {
+                assert!(code == 77 && out.is_empty(), "{flags}: {line}: {errors}{out}");
+                continue;
+            }
             assert!(
                 code == 0 && out.contains("x-api-key") && out.contains("shop.internal"),
                 "{line}: {errors}{out}"
@@ -274,19 +278,24 @@ async fn only_admins_and_gateways_read_the_secrets_of_routes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_export_without_secrets_cannot_be_applied() {
+async fn no_placeholder_of_a_reader_replaces_a_secret() {
     let cluster = routes_with_secrets().await;
     let token = create_token(&cluster, "monitor --role read").await;
     let before = cluster.json("export").await;
 
     for format in ["table", "json"] {
-        let (_, exported, warning) = cluster.ctl(&format!("export -o {format} --token {token}")).await;
-        assert!(warning.contains("cannot be applied"), "{warning}");
-        let (code, errors) = run_with(&cluster, "apply FILE --yes", &exported).await;
-        assert!(code == 64 && errors.contains("with an admin token"), "{code}: {errors}");
+        let (_, exported, _) = cluster.ctl(&format!("export -o {format} --token {token}")).await;
+        assert!(
+            exported.contains("x-api-key") && !exported.contains(API_KEY) && !exported.contains(HASH),
+            "{exported}"
+        );
+        let (code, errors) = run_with(&cluster, "apply FILE", &exported).await;
+        assert_eq!(code, 0, "{errors}");
     }
 
-    let listed = cluster.json(&format!("export --token {token}")).await;
+    let url = format!("http://{}/api/resource/list", cluster.api_address(1));
+    let response = http_client().build().unwrap().get(url).bearer_auth(&token).send().await.unwrap();
+    let listed = response.json::<serde_json::Value>().await.unwrap()["data"].take();
     let put = json!({"put": [{"kind": "route", "name": listed[2]["name"], "spec": listed[2]["spec"]}]});
     let request =
         http_client().build().unwrap().post(format!("http://{}/api/resource/batch", cluster.api_address(1)));

@@ -353,3 +353,20 @@ async fn a_service_that_has_moved_and_was_renamed_returns_with_its_restriction()
     assert_eq!(restored["shop.test/stats"]["allow_from"], newer["reports.test"]["allow_from"]);
     assert_eq!(restored["shop.test"], newer["shop.test"]);
 }
+
+#[tokio::test]
+async fn a_restore_keeps_later_marks_of_secrets_and_the_digests_of_exports() {
+    let mut cluster = Cluster::start(1).await;
+    cluster.json("config batch shop.key=a shop.limit=5").await;
+    let export = cluster.directory().join("shop.toml");
+    fs::write(&export, cluster.ctl("config export").await.1).unwrap();
+    cluster.json("config set shop.limit 6").await;
+    let backup = back_up(&cluster, "backup").await;
+    cluster.json("config set shop.key b --secret").await;
+
+    cluster.stop(1).await;
+    restore(&mut cluster, &[&backup]).await;
+    let entry = cluster.json("config get shop.key").await;
+    assert_eq!((&entry["value"], &entry["secret"]), (&json!("a"), &json!(true)));
+    assert_eq!(cluster.ctl(&format!("config import {} --overwrite", export.display())).await.0, 73);
+}

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kenger_types::audit::{ActorKind, AuditActor, AuditChange, AuditEntry, AuditPage};
-use kenger_types::{NamespaceName, Revision};
+use kenger_types::{NamespaceName, Revision, secret};
 use maud::{Markup, html};
 use serde_json::Value;
 
@@ -70,11 +70,26 @@ fn entry(viewer: &Viewer, entry: &AuditEntry, is_undone: bool) -> Markup {
                 (say!(language, "Revision {revision}", "修订号 {revision}"))
                 @if let Some(undone) = entry.undoes { (say!(language, ", undoes {undone}", "，撤销了 {undone}")) }
             } }
+            @if let Some(revision) = entry.revision.filter(|_| hides_secrets(entry)) { p.actions {
+                (dialog_link(
+                    language.of("Show secrets", "显示敏感信息"),
+                    "show-change",
+                    &[("revision", &revision.to_string()), ("show-secrets", "1")],
+                ))
+            } }
         }
         @if let Some(revision) = undoable {
             (dialog_link(language.of("Undo", "撤销"), "undo", &[("revision", &revision.to_string())]))
         }
     } }
+}
+
+/// Returns whether the diffs of an entry have placeholders.
+pub(crate) fn hides_secrets(entry: &AuditEntry) -> bool {
+    entry.changes.iter().take(CHANGES_MAX).any(|change| {
+        let sides = [&change.before, &change.after];
+        sides.into_iter().any(|side| secret::is_hidden(secret::of_kind(&change.kind), &mut side.clone()))
+    })
 }
 
 fn undone_label(language: Language) -> &'static str {
@@ -101,7 +116,7 @@ pub fn action_name(action: &str, kind: &str, is_deletion: bool) -> String {
 }
 
 /// Shows the beginning of an entry's diffs. Collapsed rows are part of the page too, and a value can have 256 KiB.
-fn row_changes(language: Language, entry: &AuditEntry) -> Markup {
+pub(crate) fn row_changes(language: Language, entry: &AuditEntry) -> Markup {
     let mut budget = Budget::new(ROW_LINES_MAX, ROW_LINE_CHARS_MAX);
     let shown = changes(&entry.changes, |before, after| match before == after {
         true => html! { p.quiet { (budget.fit(before.trim_end())) } },
@@ -164,7 +179,10 @@ fn text(change: &AuditChange, value: &Value) -> String {
     let is_set = |value: &Value| !value.is_null() && value != "";
     let plain = fields.iter().filter(|(name, value)| !is_content(name) && is_set(value));
     let content = fields.iter().filter(|(name, _)| is_content(name));
-    let plain = plain.map(|(name, value)| format!("{name}: {}\n", value_text(value, false)));
+    let plain = plain.map(|(name, value)| match name.as_str() {
+        secret::CONFIG_FIELD => format!("{name}: {value}\n"),
+        _ => format!("{name}: {}\n", value_text(value, false)),
+    });
     plain.chain(content.map(|(_, value)| format!("{}\n", value_text(value, true)))).collect()
 }
 

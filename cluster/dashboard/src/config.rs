@@ -48,7 +48,7 @@ fn row(viewer: &Viewer, entry: &ListedConfig) -> Markup {
     let key = [("name", entry.key.as_str())];
 
     html! { tr id=(format!("key-{}", entry.key)) {
-        td.name { code { (entry.key) } }
+        td.name { code { (entry.key) } @if entry.is_secret { " " span.badge { (language.of("secret", "敏感")) } } }
         td.minor { span.badge { (entry.value_type.to_string()) } }
         td.n.minor { (bytes(entry.bytes)) }
         td.minor.name { (entry.description) }

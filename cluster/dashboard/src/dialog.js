@@ -227,6 +227,7 @@ document.addEventListener('click', event => {
   if (!link || !dialog || event.ctrlKey || event.metaKey || event.shiftKey) return;
   if ('dialog' in link.dataset) {
     event.preventDefault();
+    if (!mayDiscard()) return;
     dialog.replaceChildren();
     show(link.href);
   } else if ('close' in link.dataset && dialog.open) {

@@ -46,7 +46,7 @@ pub mod view;
 
 pub use action::{
     Draft, Fields, NamespaceDetails, Preview, config_action, namespace_action, policy_action, route_action,
-    undo_action,
+    shows_secrets, undo_action,
 };
 pub use audit::{action_name, finds_undone};
 pub use document::{SCRIPT, STYLE, document, error_page, login};

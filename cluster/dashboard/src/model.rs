@@ -172,6 +172,7 @@ pub struct ListedConfig {
     pub value_type: ValueType,
     pub bytes: u64,
     pub description: String,
+    pub is_secret: bool,
     pub updated_at: Timestamp,
     pub may_edit: bool,
 }

@@ -208,6 +208,12 @@ fn release_commands() -> Vec<Command> {
     ]
 }
 
+fn write_secret() -> Command {
+    let value = ConfigValue::new(ValueType::Str, &"sesame".into()).unwrap();
+    let put = ConfigWrite::put(&"db.password".parse().unwrap(), &value, None);
+    Command::WriteConfig { writes: vec![put.marked(Some(true))] }
+}
+
 fn write_config() -> Command {
     let value = ConfigValue::new(ValueType::Str, &"shop".into()).unwrap();
     let put = ConfigWrite::put(&"db.user".parse().unwrap(), &value, Some(&"of the shop".parse().unwrap()));
@@ -294,12 +300,14 @@ fn registry_commands() -> Vec<Command> {
             key: "shop.limits".parse().unwrap(),
             value: ConfigValue::new(ValueType::Json, &serde_json::json!({"rate": 1.5})).unwrap(),
             description: "per second".parse().unwrap(),
+            is_secret: false,
         },
         Command::UpdateConfig {
             id: ConfigId(1),
             value: ConfigValue::new(ValueType::Int, &serde_json::json!(300)).unwrap(),
             description: None,
             if_revision: Some(Revision(9)),
+            is_secret: None,
         },
         Command::DeleteConfig { id: ConfigId(12), if_revision: None },
         Command::Checkpoint,
@@ -450,6 +458,7 @@ fn stored() -> Vec<Sample> {
         Sample::new("entry_start_rollback", Kind::LogEntry, &entry(start_rollback())),
         snapshot_body(Schema::V9),
         snapshot_body(Schema::V10),
+        Sample::new("entry_write_secret", Kind::LogEntry, &entry(write_secret())),
     ]);
     samples
 }

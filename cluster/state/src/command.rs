@@ -110,13 +110,21 @@ pub enum Command {
     /// Marks a node as draining, or removes the mark. The next registration removes it, too.
     Drain { key: NodeAddress, is_draining: bool, if_revision: Option<Revision> },
     /// Adds a configuration entry.
-    AddConfig { key: ConfigKey, value: ConfigValue, description: Description },
-    /// Changes a configuration entry. `None` keeps the description.
+    AddConfig {
+        key: ConfigKey,
+        value: ConfigValue,
+        description: Description,
+        #[serde(with = "since::v10")]
+        is_secret: bool,
+    },
+    /// Changes a configuration entry. `None` keeps the description, or the mark of a secret.
     UpdateConfig {
         id: ConfigId,
         value: ConfigValue,
         description: Option<Description>,
         if_revision: Option<Revision>,
+        #[serde(with = "since::v10")]
+        is_secret: Option<bool>,
     },
     /// Deletes a configuration entry.
     DeleteConfig { id: ConfigId, if_revision: Option<Revision> },

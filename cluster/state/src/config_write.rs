@@ -13,6 +13,9 @@ pub struct ConfigWrite {
     /// `None` keeps the description.
     pub description: Option<Description>,
     pub if_revision: Option<Revision>,
+    /// `None` keeps the mark.
+    #[serde(with = "crate::since::v10")]
+    pub is_secret: Option<bool>,
 }
 
 impl ConfigWrite {
@@ -23,6 +26,12 @@ impl ConfigWrite {
 
     /// Returns a delete without a condition.
     pub fn delete(key: &ConfigKey) -> Self {
-        Self { key: key.clone(), value: None, description: None, if_revision: None }
+        Self { key: key.clone(), value: None, description: None, if_revision: None, is_secret: None }
+    }
+
+    /// Sets or removes the mark of a secret, unless `is_secret` is `None`.
+    #[must_use]
+    pub fn marked(self, is_secret: Option<bool>) -> Self {
+        Self { is_secret, ..self }
     }
 }

@@ -300,6 +300,8 @@ pub struct ConfigRecord {
     pub updated_at_ms: u64,
     /// The revision that last changed the entry.
     pub mod_revision: Revision,
+    #[serde(with = "crate::since::v10")]
+    pub is_secret: bool,
 }
 
 impl ConfigRecord {
@@ -324,6 +326,7 @@ impl ConfigRecord {
             self.mod_revision,
         );
         entry.description = self.description.clone();
+        entry.secret = self.is_secret;
         entry.updated_at = Timestamp::from_unix_ms(self.updated_at_ms);
         entry
     }

@@ -30,7 +30,7 @@ pub enum Schema {
     V8,
     /// Release 0.13: one command changes several configuration entries.
     V9,
-    /// Release 0.14: the leader reviews a change together with its write.
+    /// Release 0.14: the leader reviews a change together with its write, and configuration entries can be secret.
     V10,
 }
 

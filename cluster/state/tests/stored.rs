@@ -87,8 +87,12 @@ fn inconsistent_records_of_later_schemas_are_refused() {
     }
     for key in ["k1", "k2"] {
         let value = ConfigValue::new(ValueType::Int, &json!(1)).unwrap();
-        let command =
-            Command::AddConfig { key: key.parse().unwrap(), value, description: Description::default() };
+        let command = Command::AddConfig {
+            key: key.parse().unwrap(),
+            value,
+            description: Description::default(),
+            is_secret: false,
+        };
         state.apply(&Proposal::new(3, command)).result.unwrap();
     }
     let writes = ["a", "b"].map(|name| ResourceWrite::put(name, &Policy::default()).unwrap()).into();

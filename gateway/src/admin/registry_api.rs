@@ -144,7 +144,8 @@ impl RegistryApi {
         let is_of_page = path == "/" || path.starts_with("/ui/");
         // The page finds the API below `/ui`.
         let path = path.strip_prefix("/ui").unwrap_or(path);
-        let is_for_services = path.starts_with("/api/upstream/") || path.starts_with("/api/config/");
+        let is_for_services =
+            ["/api/upstream/", "/api/config/", "/api/file/"].iter().any(|start| path.starts_with(start));
         let is_for_editors = [path::RESOURCE_BATCH, path::AUDIT_UNDO].contains(&path);
         is_for_services || (is_of_page && (is_for_editors || !path.starts_with("/api/")))
     }

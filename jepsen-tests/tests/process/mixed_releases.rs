@@ -106,3 +106,34 @@ async fn an_old_gateway_with_a_read_token_does_not_serve_a_route_with_secrets() 
         .await;
     }
 }
+
+#[tokio::test]
+async fn files_work_beside_an_old_member_and_secrets_wait_for_it() {
+    let Some(old) = old_kenger() else { return skip("files with an earlier release", NO_OLD_BIN) };
+    let mut cluster =
+        Cluster::start(Settings { members: 3, program: Some(old), ..Settings::default() }).await;
+    cluster.restart_with(1, &kenger()).await;
+    cluster.wait_until_all_ready().await;
+    let file = cluster.directory().join("shop.toml");
+    let ctl = |member: u64, line: &str| {
+        let mut command = command_of(&kenger());
+        command.arg("ctl").args(line.split(' ')).env("KENGER_TOKEN", cluster.pinned_token());
+        let output =
+            command.args(["--timeout=3s", "--endpoints", &cluster.api(member).url]).output().unwrap();
+        (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    };
+
+    let import = format!("config import {} --overwrite", file.display());
+    for member in [1, 2] {
+        let (code, text) = ctl(member, "config set shop.key a --secret");
+        assert!(code != 0 && text.contains("upgrade"), "{text}");
+
+        std::fs::write(&file, format!("['shop.limit']\ntype = 'int'\nvalue = {member}")).unwrap();
+        assert_eq!(ctl(member, &import).0, 0);
+        assert_eq!(ctl(member, "config export").1.contains("[[_export]]"), member == 1);
+    }
+
+    std::fs::write(&file, ctl(1, "config export -q").1).unwrap();
+    assert_eq!(ctl(2, "config set shop.limit 9").0, 0);
+    assert_eq!([ctl(1, &import).0, ctl(2, &import).0], [73, 73]);
+}

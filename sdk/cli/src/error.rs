@@ -33,7 +33,8 @@ Exit codes:
   65  the registry rejected a value
   66  the namespace, node or configuration entry does not exist
   69  no member responded, or there is no leader; nothing was done, try again
-  73  the name is taken, --if-revision does not match, a hazard needs --yes, or the cluster cannot do it now
+  73  the name is taken, --if-revision does not match, a hazard needs --yes, a file would undo a later change,
+      or the cluster cannot do it now
   75  the request may have been carried out, or --wait did not hear from every gateway; check first
   76  the new version of a rollout was rolled back or aborted
   77  the token is missing or wrong, or does not allow this; or no member could be verified by TLS";

@@ -375,3 +375,15 @@ def test_no_callback_sees_half_of_a_batch(config, key):
             config.batch(dict.fromkeys(pair, number))
         eventually(lambda: watch.values == updates[-1].values == dict.fromkeys(pair, 9))
     assert all(update.changed == set(pair) and len(set(update.values.values())) == 1 for update in updates[1:])
+
+
+def test_a_secret_is_delivered_and_keeps_its_mark(config, key):
+    assert config.set(key, "a", secret=True)["secret"]
+    config.set_or_update(key, "b")
+    config.batch({key: "c"})
+    assert (config.get(key), config.get_detail(key)["secret"]) == ("c", True)
+
+    for write in (config.update_by_key, config.set_or_update, lambda key, it, **mark: config.batch({key: it}, **mark)):
+        for is_secret in (False, True):
+            write(key, "d", secret=is_secret)
+            assert config.get_detail(key).get("secret", False) == is_secret

@@ -99,11 +99,8 @@ impl ConfigValue {
     /// [`CONFIG_VALUE_MAX_DEPTH`].
     pub fn new(value_type: ValueType, value: &Value) -> Result<Self, Invalid> {
         let Some(converted) = convert(value_type, value) else {
-            return Err(Invalid(format!(
-                "a value of the type {value_type} is {}, not {}",
-                value_type.values(),
-                excerpt(value)
-            )));
+            // The value may be secret.
+            return Err(Invalid(format!("a value of the type {value_type} must be {}", value_type.values())));
         };
         if is_deeper_than(CONFIG_VALUE_MAX_DEPTH, &converted) {
             return Err(Invalid(format!(
@@ -153,7 +150,6 @@ impl From<ConfigValue> for (ValueType, String) {
     }
 }
 
-/// Returns the beginning of a value for an error message.
 /// Returns `None` if the value does not fit the type.
 fn convert(value_type: ValueType, value: &Value) -> Option<Cow<'_, Value>> {
     let converted = match (value_type, value) {
@@ -171,15 +167,6 @@ fn convert(value_type: ValueType, value: &Value) -> Option<Cow<'_, Value>> {
         _ => None,
     };
     converted.map(Cow::Owned)
-}
-
-fn excerpt(value: &Value) -> String {
-    const EXCERPT_MAX_CHARS: usize = 40;
-    let text = value.to_string();
-    match text.char_indices().nth(EXCERPT_MAX_CHARS) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text,
-    }
 }
 
 fn is_deeper_than(max: usize, value: &Value) -> bool {
@@ -205,6 +192,9 @@ pub struct ConfigEntry {
     pub value_type: ValueType,
     /// The purpose of the entry; may be empty.
     pub description: Description,
+    /// Screens and files show the value only on request. Absent if false. Since release 0.14.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub secret: bool,
     /// The time when the entry was added.
     pub created_at: Timestamp,
     /// The time of the last change.
@@ -229,6 +219,7 @@ impl ConfigEntry {
             value,
             value_type,
             description: Description::default(),
+            secret: false,
             created_at,
             updated_at: created_at,
             mod_revision,

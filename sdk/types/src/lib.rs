@@ -61,6 +61,7 @@ pub mod rollout_options;
 pub mod rollout_plan;
 pub mod route;
 mod schema;
+pub mod secret;
 pub mod silence;
 pub mod size;
 pub mod split;

@@ -78,7 +78,7 @@ pub const RESOURCE_BATCH_MAX_WRITES: usize = 20_000;
 /// Size of one batch, as the sum of [`write_bytes`](crate::api::ResourceBatch::write_bytes). With its author and reason, a
 /// batch must fit into the 4 MiB of one entry of the Raft log.
 pub const RESOURCE_BATCH_MAX_BYTES: usize = (4 << 20) - (16 << 10);
-/// Size of the body of `resource/batch` and `config/batch` in bytes, instead of [`BODY_MAX_BYTES`].
+/// Size of the body of `resource/batch`, `config/batch` and `file/*` in bytes, instead of [`BODY_MAX_BYTES`].
 pub const BATCH_BODY_MAX_BYTES: usize = 8 << 20;
 /// Number of resource kinds that one watch follows.
 pub const FILTER_MAX_KINDS: usize = 32;

@@ -56,12 +56,12 @@ async fn an_appended_option_takes_effect_or_is_an_error() {
 async fn apply_rejects_an_option_below_headers_and_reads_every_export() {
     let cluster = Cluster::start(1).await;
     cluster.json("route set web.test web --hsts --request-header Timeout:Infinite").await;
-    let exported = cluster.ctl("export").await.1;
+    let exported = cluster.ctl("export --show-secrets").await.1;
     let file = cluster.directory().join("routes.toml");
     let apply = format!("apply {}", file.display());
     let before = cluster.json("export").await;
 
-    fs::write(&file, format!("{exported}allow_from = '127.0.0.1'\n")).unwrap();
+    fs::write(&file, exported.replace("\n# By these digests", "allow_from = '127.0.0.1'\n#")).unwrap();
     let (code, _, error) = cluster.ctl(&apply).await;
     assert!(code == EXIT_USAGE && error.contains("allow_from is an option of the route"), "{code}: {error}");
 

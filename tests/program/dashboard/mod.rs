@@ -9,6 +9,7 @@ mod history;
 mod layout;
 mod reviews;
 mod rollouts;
+mod secrets;
 mod sessions;
 
 use kenger_harness::{Process, Service, Settings, free_ip};

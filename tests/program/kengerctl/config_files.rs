@@ -84,8 +84,8 @@ async fn an_export_and_a_list_restore_each_entry_but_the_tokens() {
         "{export}{remarks}"
     );
 
-    let target = Cluster::start(1).await;
     for text in [export, source.ctl("config list -o json").await.1] {
+        let target = Cluster::start(1).await;
         // It differs only in its type.
         target.json("config set shop.quoted 5 --type str --description shop.quoted").await;
         let import = format!("config import {}", file(&target, text));
@@ -97,7 +97,7 @@ async fn an_export_and_a_list_restore_each_entry_but_the_tokens() {
         assert_eq!(entries(&target).await, expected);
     }
 
-    let created = source.json("token create part --role read --read-config shop.text").await;
+    let created = source.json("token create part --role read --read-config shop.text*").await;
     for (prefix, expected) in [("", 77), ("shop.", 77), ("shop.text", 0), ("shop.text.none", 66)] {
         let (code, out, _) = source
             .ctl(&format!("config export {prefix} --token {}", created["token"].as_str().unwrap()))

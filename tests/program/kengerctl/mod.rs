@@ -5,12 +5,14 @@
 mod accept;
 mod config_access;
 mod config_files;
+mod config_in_git;
 mod config_programs;
 mod context;
 #[path = "../../../sdk/rust/tests/common/mod.rs"]
 mod fake;
 mod hazards;
 mod history;
+mod later_changes;
 mod members;
 mod policy;
 mod programs;
@@ -19,6 +21,7 @@ mod registry;
 mod resources;
 mod rollout;
 mod route;
+mod secrets;
 mod skew;
 mod split;
 mod token;

@@ -33,8 +33,10 @@ async fn an_export_is_a_no_op_on_its_cluster_and_fills_an_empty_one() {
     assert_eq!(applied["created_namespaces"], json!(["shop.prod", "web"]));
 
     let (_, exported, _) = source.ctl("export").await;
+    let tables = |export: &str| export.split_once("\n# By these digests").unwrap().0.to_owned();
     assert!(
-        exported.ends_with("[policy.\"shop.prod\"]\n\n[policy.web.health]\ninterval = \"1m30s\"\nrise = 2\n"),
+        tables(&exported)
+            .ends_with("[policy.\"shop.prod\"]\n\n[policy.web.health]\ninterval = \"1m30s\"\nrise = 2\n"),
         "{exported}"
     );
     for text in [FILE, &exported] {
@@ -46,7 +48,7 @@ async fn an_export_is_a_no_op_on_its_cluster_and_fills_an_empty_one() {
     assert_eq!(source.ctl("export --ns wbe").await.0, 66);
 
     assert_eq!(apply(&empty, "", &exported).await.code, 0);
-    assert_eq!(empty.ctl("export").await.1, exported);
+    assert_eq!(tables(&empty.ctl("export").await.1), tables(&exported));
 
     let mut edited = listed;
     edited[1]["spec"] = json!({"health": null});
@@ -146,13 +148,17 @@ async fn apply_requires_the_revisions_that_it_compared() {
         let at = "2026-01-01T00:00:00Z";
         json!({"kind": "policy", "name": name, "spec": {}, "created_at": at, "updated_at": at, "mod_revision": revision})
     });
-    let replies =
-        vec![ok(&json!([])), ok(&json!(listed)), error(ErrorCode::RevisionMismatch, "it has changed")];
+    let replies = vec![
+        ok(&json!([])),
+        ok(&json!(listed)),
+        ok(&json!([])),
+        error(ErrorCode::RevisionMismatch, "it has changed"),
+    ];
     let member = Member::answering_in_turn(replies).await;
 
     let ran = with_input(kengerctl(&member.url(), &["apply", "-", "--prune"]), FILE).await;
-    assert_eq!((ran.code, ran.out.as_str(), member.count()), (73, "", 3), "{}", ran.err);
-    let batch = member.seen()[2].json();
+    assert_eq!((ran.code, ran.out.as_str(), member.count()), (73, "", 4), "{}", ran.err);
+    let batch = member.seen()[3].json();
     let writes = [&batch["put"][0], &batch["put"][1], &batch["delete"][0]];
     assert_eq!(writes.map(|write| write["if_revision"].clone()), [0, 7, 5]);
 }

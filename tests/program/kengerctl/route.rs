@@ -243,14 +243,14 @@ async fn restrictions_survive_an_export_that_has_no_password() {
     }
     assert_fails(&cluster, "route set shop.test --allow-from off --allow-from ::1", 64, "combined").await;
 
-    let (_, exported, _) = cluster.ctl("export --kind route").await;
+    let (_, exported, _) = cluster.ctl("export --kind route --show-secrets").await;
     assert!(exported.contains("pbkdf2_sha256$600000$") && !exported.contains("sesame"), "{exported}");
     cluster.json("route set shop.test --maintenance-allow-from off").await;
     cluster
         .json("route set shop.test --password-file off --allow-from off --maintenance=off --error-page off")
         .await;
     assert_eq!(spec(&cluster).await, json!({"namespace": "web"}));
-    apply(&cluster, "--yes", &exported).await;
+    apply(&cluster, "--yes --force-conflicts", &exported).await;
     assert_eq!(spec(&cluster).await, stored);
 }
 
@@ -346,7 +346,7 @@ async fn a_terminal_is_asked_before_a_serving_route_moves_to_an_unknown_namespac
     let file = tempfile::NamedTempFile::new().unwrap();
     let exported = cluster.ctl("export").await.1;
     std::fs::write(&file, exported.replace("\"shop\"", "\"sohp\"")).unwrap();
-    let apply = format!("apply {}", file.path().display());
+    let apply = format!("apply {} --force-conflicts", file.path().display());
 
     for (from, line, answer, is_asked, expected) in [
         ("shop", "route set shop.test shpo", "\n", true, json!("shop")),

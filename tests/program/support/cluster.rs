@@ -62,9 +62,9 @@ impl Cluster {
         (output.status.code().unwrap(), super::text(&output.stdout), super::text(&output.stderr))
     }
 
-    /// Runs `kenger ctl LINE`, which must succeed. Returns its JSON.
+    /// Runs `kenger ctl LINE`, which must succeed. Returns its JSON, with the secrets that its token gets.
     pub(crate) async fn json(&self, line: &str) -> Value {
-        let (code, out, err) = self.ctl(&format!("{line} -o json")).await;
+        let (code, out, err) = self.ctl(&format!("{line} -o json --show-secrets")).await;
         assert_eq!(code, 0, "{line}: {err}");
         serde_json::from_str(&out).unwrap()
     }

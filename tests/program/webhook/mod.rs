@@ -2,6 +2,7 @@
 
 mod problems;
 mod receiver;
+mod secrets;
 
 use std::fs;
 

@@ -93,6 +93,12 @@ pub(super) const JAVA: &[Tool] = &[
     Tool { probe: Probe::Program("mvn"), package: "maven", needed_for: "Java applications" },
 ];
 
+pub(super) const POSTGRESQL: &[Tool] = &[Tool {
+    probe: Probe::Program("pg_ctlcluster"),
+    package: "postgresql",
+    needed_for: "configuration in git",
+}];
+
 pub(super) const GIT: &[Tool] =
     &[Tool { probe: Probe::Program("git"), package: "git", needed_for: "installation by git URL" }];
 

@@ -36,6 +36,7 @@ impl Suite {
         let tools = if tier > Tier::Default { machine::CI_TOOLS } else { machine::DEFAULT_TOOLS };
         self.step("system packages", |suite| suite.require(tools).into());
         self.step("java", |suite| suite.require(machine::JAVA).into());
+        self.step("postgresql", |suite| suite.require(machine::POSTGRESQL).into());
         self.step("python packages", Self::python_packages);
         self.prepare_and_check("licenses and bans", |suite| lints::licenses_and_bans(&suite.target));
         self.prepare_and_check("workflows", |suite| lints::workflows(&suite.root, &suite.target));

@@ -61,6 +61,7 @@ const STEPS: &[Step] = &[
     step("tidy", Ci, &[]),
     step("system packages", Default, &[]),
     step("java", All, &[]),
+    step("postgresql", All, &[]),
     step("python packages", Default, &[]),
     step("licenses and bans", Ci, &[]),
     step("workflows", Ci, &[]),

@@ -71,13 +71,13 @@ fn draft(
             let current = state.resource::<Policy>(name).map(|policy| policy.record.view());
             state.namespace(&ns).map(|_| kenger_page::policy_action(viewer, &ns, current.as_ref(), fields))
         }
-        "undo" => {
+        "undo" | "show-change" => {
             let revision =
                 field("revision").parse().map_err(|error| HttpError::invalid("revision", error))?;
             // An entry is undoable only if the token has the rights for that.
             viewer.may_edit = true;
-            audit::find(state, caller, Revision(revision))
-                .and_then(|entry| kenger_page::undo_action(viewer, &entry))
+            audit::find(state, caller, Revision(revision), kenger_page::shows_secrets(fields))
+                .and_then(|entry| kenger_page::undo_action(viewer, &entry, fields))
         }
         _ => {
             let ns = namespace_name(field("ns"))?;

@@ -237,6 +237,7 @@ impl Page<'_> {
             value_type: record.value.value_type(),
             bytes: record.value.json().len() as u64,
             description: record.description.to_string(),
+            is_secret: record.is_secret,
             updated_at: Timestamp::from_unix_ms(record.updated_at_ms),
             may_edit: self.caller.check_write_key(&record.key).is_ok(),
         });

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use kenger_cluster::state::{Command, ConfigRecord, ConfigWrite, Output, Rejection};
+use kenger_cluster::state::{Command, ConfigRecord, ConfigWrite, Output, Rejection, Schema};
 use kenger_cluster::turns::Turn;
 use kenger_cluster::{Committed, FeedFilter, ProposeError};
 use kenger_types::api::{
@@ -90,12 +90,13 @@ fn in_range(name: &str, number: u64, max: u64) -> Result<u64> {
 pub(crate) async fn add(
     api: &Api,
     caller: &Authorized<role::Config>,
-    ConfigAdd { key, value, value_type, description }: ConfigAdd,
+    ConfigAdd { key, value, value_type, description, secret }: ConfigAdd,
 ) -> Result<At<ConfigEntry>> {
     let value = checked(api, caller, &key, value_type, Cow::Owned(value)).await?;
     let description = description.unwrap_or_default();
     let _turn = check_share(api, caller, &[ConfigWrite::put(&key, &value, Some(&description))]).await?;
-    change(api, caller, Command::AddConfig { key, value, description }).await
+    change(api, caller, Command::AddConfig { key, value, description, is_secret: secret.unwrap_or(false) })
+        .await
 }
 
 pub(crate) async fn update(
@@ -103,7 +104,8 @@ pub(crate) async fn update(
     caller: &Authorized<role::Config>,
     request: ConfigUpdate,
 ) -> Result<At<ConfigEntry>> {
-    let ConfigUpdate { id, key, value, value_type, description, if_revision } = request;
+    let ConfigUpdate { id, key, value, value_type, description, secret, if_revision } = request;
+    let is_secret = mark(api, secret);
     let is_partial = value.is_none() || value_type.is_none();
     let mut attempts = 1;
     loop {
@@ -118,6 +120,7 @@ pub(crate) async fn update(
             value,
             description: description.clone(),
             if_revision: if_revision.or(is_partial.then_some(before.mod_revision)),
+            is_secret,
         };
         match propose(api, caller, command).await {
             Err(ProposeError::Rejected(Rejection::RevisionMismatch { .. }))
@@ -146,7 +149,10 @@ pub(crate) async fn batch(
     caller: &Authorized<role::Config>,
     batch: ConfigBatch,
 ) -> Result<At<ConfigBatchResult>> {
-    let writes = checked_writes(caller, batch)?;
+    let mut writes = checked_writes(caller, batch)?;
+    for write in &mut writes {
+        write.is_secret = mark(api, write.is_secret);
+    }
     let _turn = check_share(api, caller, &writes).await?;
 
     match propose(api, caller, Command::WriteConfig { writes }).await? {
@@ -157,17 +163,19 @@ pub(crate) async fn batch(
     }
 }
 
+/// No entry is secret before all members know the mark, so until then only setting it must fail.
+fn mark(api: &Api, secret: Option<bool>) -> Option<bool> {
+    secret.filter(|is_secret| *is_secret || api.member().state().schema() >= Schema::V10)
+}
+
 /// Validates and authorizes the writes of a batch. Only `apply` knows the size of the values that they replace.
 fn checked_writes(caller: &Caller, ConfigBatch { put, delete }: ConfigBatch) -> Result<Vec<ConfigWrite>> {
     check_size(put.len() + delete.len(), CONFIG_BATCH_MAX_WRITES, "writes")?;
     if put.is_empty() && delete.is_empty() {
         return Err(HttpError::invalid("put", "a batch needs at least one write in put or delete"));
     }
-    let puts = put.into_iter().map(|ConfigPut { key, value, description, if_revision }| ConfigWrite {
-        key,
-        value: Some(value),
-        description,
-        if_revision,
+    let puts = put.into_iter().map(|ConfigPut { key, value, description, secret, if_revision }| {
+        ConfigWrite { key, value: Some(value), description, is_secret: secret, if_revision }
     });
     let deletes = delete
         .into_iter()

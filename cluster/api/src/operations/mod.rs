@@ -10,6 +10,7 @@ pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod containers;
 pub(crate) mod crash;
+pub(crate) mod file;
 pub(crate) mod gateway;
 pub(crate) mod heard;
 pub(crate) mod heartbeat;

@@ -9,12 +9,15 @@ use kenger_types::resource::{
     Kind, KindName, PUBLIC_KINDS, PublicKind, Resource, ResourceKey, ResourceName, Scope, Spec,
 };
 use kenger_types::review::{Change, Confirmed};
-use kenger_types::{ApiError, ErrorCode, Invalid, Revision};
+use kenger_types::route::Route;
+use kenger_types::{ApiError, ErrorCode, Invalid, Revision, secret};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::review::make;
-use super::{At, Authorized, Consistency, List, Namespaces, Result, Reviewed, read, role, split};
+use super::{
+    At, Authorized, Consistency, List, Namespaces, Result, Reviewed, current_state, read, role, split,
+};
 use crate::access::Caller;
 use crate::api::Api;
 use crate::error::HttpError;
@@ -62,8 +65,9 @@ pub(crate) async fn list(
 pub(crate) async fn batch(
     api: &Api,
     caller: &Authorized<role::Admin>,
-    Change { request, mut terms }: Change<ResourceBatch>,
+    Change { mut request, mut terms }: Change<ResourceBatch>,
 ) -> Result<At<Reviewed<ResourceBatchResult>>> {
+    keep_hidden(api, caller, &mut request.put).await?;
     let writes = checked_writes(caller, &request)?;
     if writes.iter().any(is_policy_of_v10) && !api.member().supports(Schema::V10).await {
         let message = "health.gateways_only needs release 0.14 on all members; finish the upgrade first";
@@ -86,6 +90,38 @@ pub(crate) async fn batch(
     let result =
         ResourceBatchResult::new(made.revision, records.iter().map(|record| record.view()).collect());
     Ok(made.respond(result))
+}
+
+/// Replaces the placeholders of routes by the stored secrets, which then must not change before the write.
+async fn keep_hidden(api: &Api, caller: &Caller, puts: &mut [ResourcePut]) -> Result<()> {
+    let is_hidden = |put: &&mut ResourcePut| {
+        put.kind.as_str() == Route::NAME && secret::is_hidden(secret::of_route, &mut put.spec.value())
+    };
+    let hidden = Vec::from_iter(puts.iter_mut().filter(is_hidden));
+    if hidden.is_empty() {
+        return Ok(());
+    }
+
+    caller.check_unscoped()?;
+    let state = current_state(api, caller).await?;
+    for put in hidden {
+        let invalid = |error| HttpError::invalid("put", error);
+        let name = PublicKind::of::<Route>().canonical_name(&put.name).map_err(invalid)?;
+        let key = ResourceKey { kind: put.kind.clone(), name };
+        let stored = state.resource_record(&key);
+
+        let mut fields = put.spec.value();
+        let stored_fields = stored.map(|it| it.spec.value()).unwrap_or_default();
+        if let Some(missing) = secret::keep_stored(secret::of_route, &mut fields, stored_fields).first() {
+            return Err(HttpError::new(
+                ErrorCode::Conflict,
+                format!("{key}: {missing} is hidden, but none is stored"),
+            ));
+        }
+        put.spec = fields.try_into().map_err(invalid)?;
+        put.if_revision = put.if_revision.or(stored.map(|it| it.mod_revision));
+    }
+    Ok(())
 }
 
 /// Validates and authorizes the entries of a batch.

@@ -67,6 +67,9 @@ pub fn prepare(
             writes.push(ResourceWrite::put(TlsMode::RESOURCE, &TlsMode::of(newer))?);
             closed.push("plaintext (`tls require`)".to_owned());
         }
+        for command in keep_secrets(backup.state(), newer) {
+            backup.amend(command, now.unix_ms())?;
+        }
         if let Some((command, removed)) = remove_api_tokens(backup.state(), newer)? {
             backup.amend(command, now.unix_ms())?;
             closed.push(format!("{removed} of the tokens in {API_TOKENS}"));
@@ -75,6 +78,15 @@ pub fn prepare(
 
     backup.amend(Command::write_resources(writes), now.unix_ms())?;
     Ok(closed)
+}
+
+/// Returns a command for each entry that has become secret since the backup. Together they might exceed a batch.
+fn keep_secrets(restored: &State, newer: &State) -> Vec<Command> {
+    let marked = newer.config().filter(|later| later.is_secret);
+    let unmarked =
+        marked.filter_map(|later| restored.config_entry(later.key.as_str())).filter(|it| !it.is_secret);
+    let writes = unmarked.map(|entry| ConfigWrite::put(&entry.key, &entry.value, None).marked(Some(true)));
+    writes.map(|write| Command::WriteConfig { writes: vec![write] }).collect()
 }
 
 /// Returns a line about each active token that only the newer state has.
@@ -208,7 +220,7 @@ fn remove_api_tokens(restored: &State, newer: &State) -> Result<Option<(Command,
 
     let value = ConfigValue::new(ValueType::Json, &kept.into_iter().map(api_tokens::list_item).collect())?;
     Ok(Some((
-        Command::UpdateConfig { id: entry.id, value, description: None, if_revision: None },
+        Command::UpdateConfig { id: entry.id, value, description: None, if_revision: None, is_secret: None },
         removed.len(),
     )))
 }

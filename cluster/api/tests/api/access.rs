@@ -125,7 +125,7 @@ async fn server() -> Server {
 /// Returns the token of each column.
 async fn tokens(server: &Server) -> Vec<String> {
     let rights =
-        json!({"role": "admin", "namespaces": ["bank"], "read_namespaces": ["shop"], "read_config": ["k"]});
+        json!({"role": "admin", "namespaces": ["bank"], "read_namespaces": ["shop"], "read_config": ["k*"]});
     let created = server.post("/api/token/create", json!({"name": "grant", "rights": rights})).await;
     let grant = created.data()["token"].as_str().unwrap();
     FIXED_TOKENS.into_iter().chain([grant]).map(str::to_owned).collect()

@@ -304,7 +304,7 @@ async fn key_prefixes_limit_every_access_to_the_configuration() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_prefix_covers_api_tokens() {
     let server = one(Options::default()).await;
-    let rights = json!({"role": "admin", "namespaces": ["shop"], "write_config": ["*", "api_tokens"]});
+    let rights = json!({"role": "admin", "namespaces": ["shop"], "write_config": ["*", "api_tokens*"]});
     let token = create(&server, "shop", rights).await;
     assert_eq!(post(&server, &token, "/api/config/add", entry("api_tokens")).await.status, 403);
 

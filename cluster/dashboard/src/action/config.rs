@@ -2,9 +2,8 @@
 
 use kenger_types::api::{ConfigAdd, ConfigDelete, ConfigUpdate, path};
 use kenger_types::config::{ConfigEntry, ConfigValue, ValueType, typed_value};
-use kenger_types::{ConfigKey, Description, Invalid, Revision};
+use kenger_types::{ConfigKey, Description, Revision};
 use maud::{Markup, html};
-use serde_json::Value;
 
 use super::editor::Editor;
 use super::obstacle::Obstacle;
@@ -14,6 +13,7 @@ use crate::diff::diff;
 use crate::language::Language;
 
 const TYPES: [&str; 5] = ["str", "int", "float", "bool", "json"];
+const OPENED_HIDDEN: &str = "opened-hidden";
 
 /// The fields of an entry as text.
 #[derive(Default, PartialEq, Eq)]
@@ -21,37 +21,50 @@ struct Draft {
     value_type: String,
     description: String,
     text: String,
+    is_secret: bool,
 }
 
 impl Draft {
-    fn new(value_type: ValueType, description: &Description, value: &Value) -> Self {
+    fn of(entry: &ConfigEntry) -> Self {
         Self {
-            value_type: value_type.to_string(),
-            description: description.as_str().to_owned(),
-            text: value_text(value, value_type == ValueType::Str),
+            value_type: entry.value_type.to_string(),
+            description: entry.description.as_str().to_owned(),
+            text: value_text(&entry.value, entry.value_type == ValueType::Str),
+            is_secret: entry.secret,
         }
     }
 
-    fn of(entry: &ConfigEntry) -> Self {
-        Self::new(entry.value_type, &entry.description, &entry.value)
-    }
-
     /// Shows each field that a write of `next` changes.
-    fn diff(&self, language: Language, next: &Self) -> Markup {
+    fn diff(&self, language: Language, next: &Self, is_hidden: bool) -> Markup {
+        let hidden = language.of("(hidden)", "（已隐藏）");
+        let (before, after) = match (&*self.text, &*next.text) {
+            (before, after) if !is_hidden => (before, after),
+            (before, after) if before == after => ("", ""),
+            ("", _) => ("", hidden),
+            (_, "") => (hidden, ""),
+            _ => (hidden, language.of("(hidden, changed)", "（已隐藏，有更改）")),
+        };
+        let mark = |draft: &Self| if draft.is_secret { language.of("yes", "是") } else { "" };
+
         let fields = [
-            (language.of("Value", "值"), &self.text, &next.text),
+            (language.of("Value", "值"), before, after),
             (language.of("Type", "类型"), &self.value_type, &next.value_type),
             (language.of("Description", "说明"), &self.description, &next.description),
+            (language.of("Secret", "敏感"), mark(self), mark(next)),
         ];
         html! { @for (label, before, after) in fields { @if before != after {
             p.object { (label) } (diff(language, before, after))
         } } }
     }
 
-    fn parse(&self) -> Result<(ValueType, Description, Value), Invalid> {
-        let value_type = self.value_type.parse()?;
-        let value = typed_value(value_type, self.text.clone())?;
-        Ok((value_type, self.description.parse()?, ConfigValue::new(value_type, &value)?.value()))
+    /// Returns the arguments of `config set` that turn this draft into `next`, except its value.
+    fn flags(&self, next: &Self) -> impl Iterator<Item = String> {
+        let flags = [
+            (next.value_type != self.value_type).then(|| format!("--type={}", next.value_type)),
+            (next.description != self.description).then(|| format!("--description={}", next.description)),
+            (next.is_secret || self.is_secret).then(|| format!("--secret={}", next.is_secret)),
+        ];
+        flags.into_iter().flatten()
     }
 }
 
@@ -64,17 +77,33 @@ impl Editor<'_> {
         }
         let current = found.filter(|_| !self.is_new());
         let stored = current.map(Draft::of).unwrap_or_default();
+        // The form remembers that it opened without the value: its empty field is no edit, even if the mark goes meanwhile.
+        let is_hidden =
+            (stored.is_secret && !self.shows_secrets()) || self.fields.contains_key(OPENED_HIDDEN);
+        let shown = if is_hidden { "" } else { &stored.text };
         let draft = Draft {
             value_type: self.typed("type", current.map_or(TYPES[0], |_| &stored.value_type)).to_owned(),
             description: self.typed("description", &stored.description).to_owned(),
-            text: with_line_endings_of(&stored.text, self.typed("text", &stored.text)),
+            text: with_line_endings_of(shown, self.typed("text", shown)),
+            is_secret: self.fields.get("secret").map_or(stored.is_secret, |mark| mark == "yes"),
         };
 
+        let hint = if is_hidden {
+            language.of("Hidden. Leave this empty to keep the value.", "已隐藏。留空则保留原值。")
+        } else {
+            ""
+        };
         let fields = html! {
             (self.name_input(language.of("Key", "键"), "shop.feature-flags"))
-            (self.text_area(language.of("Value", "值"), &draft.text, ""))
+            (self.text_area(language.of("Value", "值"), &draft.text, hint))
+            @if is_hidden { input type="hidden" name=(OPENED_HIDDEN) value="1"; }
+            (self.reveal_link(is_hidden))
             label { (language.of("Type", "类型")) select name="type" {
                 @for name in TYPES { option selected[name == draft.value_type] { (name) } }
+            } }
+            label { (language.of("Secret", "敏感")) select name="secret" {
+                option value="no" selected[!draft.is_secret] { (language.of("no", "否")) }
+                option value="yes" selected[draft.is_secret] { (language.of("yes", "是")) }
             } }
             label { (language.of("Description", "说明")) input type="text" name="description" value=(draft.description); }
             (self.conflict_check(revision(current)).input(language))
@@ -85,7 +114,10 @@ impl Editor<'_> {
             None if !self.is_new() => say!(language, "Create {name} again", "重新创建 {name}"),
             None => language.of("Add the entry", "添加配置项").to_owned(),
         };
-        let plan = self.check_name(found.is_some()).and_then(|()| self.config_plan(current, &stored, &draft));
+        let keeps_value = is_hidden && draft.text.is_empty();
+        let plan = self
+            .check_name(found.is_some())
+            .and_then(|()| self.config_plan(current, &stored, draft, keeps_value));
         Some(Dialog { title, fields, plan })
     }
 
@@ -93,54 +125,61 @@ impl Editor<'_> {
         &self,
         current: Option<&ConfigEntry>,
         stored: &Draft,
-        draft: &Draft,
+        mut draft: Draft,
+        keeps_value: bool,
     ) -> Result<Plan, Obstacle> {
         let language = self.language;
         let key: ConfigKey = self.name().parse()?;
-        let (value_type, description, value) = draft.parse()?;
-        let draft = Draft::new(value_type, &description, &value);
+        let value_type = draft.value_type.parse()?;
+        let description: Description = draft.description.parse()?;
+        let value = match current.filter(|_| keeps_value) {
+            Some(entry) => entry.value.clone(),
+            None if keeps_value => {
+                return Err(Obstacle::Notice(language.of("Enter a value.", "请输入值。").to_owned()));
+            }
+            None => typed_value(value_type, draft.text)?,
+        };
+        let value = ConfigValue::new(value_type, &value)?.value();
+        draft.text = value_text(&value, value_type == ValueType::Str);
+        draft.description = description.to_string();
         if draft == *stored {
             return Err(self.unchanged());
         }
 
-        let mut command = words(["config", "set"]);
-        let effects =
-            vec![language.of("Watchers get the change immediately.", "监听者会立即收到变更。").to_owned()];
-        if draft.value_type != stored.value_type {
-            command.push(format!("--type={value_type}"));
-        }
-        if draft.description != stored.description {
-            command.push(format!("--description={}", draft.description));
-        }
         let check = self.conflict_check(revision(current));
         let base = check.base();
+        let is_hidden = (stored.is_secret || draft.is_secret) && !self.shows_secrets();
+        let mut command = words(["config", "set"]);
+        command.extend(stored.flags(&draft));
         command.push(format!("--if-revision={base}"));
-        let input = draft.text.contains(['\r', '\n']).then(|| draft.text.clone());
-        if input.is_some() {
-            command.push("--file=-".to_owned());
-            command.extend(operands(&[key.as_str()]));
-        } else {
-            command.extend(operands(&[key.as_str(), &draft.text]));
-        }
+        let is_piped = !keeps_value && (is_hidden || draft.text.contains(['\r', '\n']));
+        command.extend(is_piped.then(|| "--file=-".to_owned()));
+        let texts = [key.as_str(), &draft.text];
+        command.extend(operands(&texts[..if is_piped || keeps_value { 1 } else { 2 }]));
+        let input = (is_piped && !is_hidden).then(|| draft.text.clone());
 
+        let secret = (draft.is_secret != stored.is_secret).then_some(draft.is_secret);
         let (path, body) = match current {
             None => {
-                let add = ConfigAdd { key, value, value_type, description: Some(description) };
+                let add = ConfigAdd { key, value, value_type, description: Some(description), secret };
                 (path::CONFIG_ADD, json(&add))
             }
             Some(entry) => {
                 let update = ConfigUpdate {
                     id: Some(entry.id),
                     key: None,
-                    value: Some(value),
+                    value: (!keeps_value).then_some(value),
                     value_type: Some(value_type),
                     description: Some(description),
+                    secret,
                     if_revision: Some(base),
                 };
                 (path::CONFIG_UPDATE, json(&update))
             }
         };
-        let diff = stored.diff(language, &draft);
+        let effects =
+            vec![language.of("Watchers get the change immediately.", "监听者会立即收到变更。").to_owned()];
+        let diff = stored.diff(language, &draft, is_hidden);
         let has_conflict = check.has_conflict();
         Ok(Plan { effects, diff, command, input, path, body, has_conflict, ..Plan::default() })
     }
@@ -153,16 +192,17 @@ impl Editor<'_> {
         let mut command = words(["config", "delete", &format!("--if-revision={base}")]);
         command.extend(operands(&[key]));
 
+        let is_hidden = entry.secret && !self.shows_secrets();
         let body = ConfigDelete { id: Some(entry.id), key: None, if_revision: Some(base) };
         let plan = Plan {
             effects: vec![language.of("You can undo this under History.", "可在变更历史中撤销。").to_owned()],
-            diff: Draft::of(entry).diff(language, &Draft::default()),
+            diff: Draft::of(entry).diff(language, &Draft::default(), is_hidden),
             has_conflict: check.has_conflict(),
             ..Plan::new(path::CONFIG_DELETE, &body, command)
         };
         Dialog {
             title: say!(language, "Delete {key}", "删除 {key}"),
-            fields: check.input(language),
+            fields: html! { (self.reveal_link(is_hidden)) (check.input(language)) },
             plan: Ok(plan),
         }
     }

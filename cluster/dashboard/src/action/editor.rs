@@ -4,7 +4,7 @@ use kenger_types::Revision;
 use maud::{Markup, html};
 
 use super::conflict::{ConflictCheck, OPENED_AT};
-use super::fields::Fields;
+use super::fields::{Fields, reveal_link, shows_secrets};
 use super::obstacle::Obstacle;
 use crate::language::Language;
 
@@ -64,6 +64,14 @@ impl Editor<'_> {
             )));
         }
         Ok(())
+    }
+
+    pub(super) fn shows_secrets(&self) -> bool {
+        shows_secrets(self.fields)
+    }
+
+    pub(super) fn reveal_link(&self, is_hidden: bool) -> Markup {
+        html! { @if is_hidden { (reveal_link(self.language, self.fields)) } }
     }
 
     pub(super) fn unchanged(&self) -> Obstacle {

@@ -32,7 +32,8 @@ use maud::{Markup, html};
 
 use consent::Consent;
 use editor::Editor;
-pub use fields::Fields;
+use fields::SHOW_SECRETS;
+pub use fields::{Fields, shows_secrets};
 use obstacle::Obstacle;
 pub use scope::NamespaceDetails;
 use scope::{Dialog, Plan, Scope};
@@ -112,9 +113,13 @@ pub fn policy_action(
     Draft::of_service(Editor { language: viewer.language, fields }.policy(ns, current), ns)
 }
 
-/// Drafts the undo of a change.
-pub fn undo_action(viewer: &Viewer, entry: &AuditEntry) -> Option<Draft> {
-    Some(Draft::new(undo::dialog(viewer.language, entry)?, Tab::History))
+/// Drafts the undo of a change, or only shows the change.
+pub fn undo_action(viewer: &Viewer, entry: &AuditEntry, fields: &Fields) -> Option<Draft> {
+    let dialog = match fields.get("do")?.as_str() {
+        "undo" => undo::dialog(viewer.language, entry, fields)?,
+        _ => undo::show(viewer.language, entry)?,
+    };
+    Some(Draft::new(dialog, Tab::History))
 }
 
 impl Draft {
@@ -155,7 +160,7 @@ impl Draft {
             // With autocomplete, browsers would store the fields.
             form.fields data-fields method="post" action="/ui/preview" autocomplete="off" data-max-bytes=(BODY_MAX_BYTES)
                 data-too-large=(format!("the text is too large: a request has at most {BODY_MAX_BYTES} bytes")) {
-                @for name in ["do", "ns", "node", "name", "revision"] {
+                @for name in ["do", "ns", "node", "name", "revision", SHOW_SECRETS] {
                     @if let Some(value) = fields.get(name) { input type="hidden" name=(name) value=(value); }
                 }
                 (inputs)

@@ -5,7 +5,7 @@ use kenger_types::api::{ResourceBatch, ResourceDelete, ResourcePut, path};
 use kenger_types::policy::Policy;
 use kenger_types::resource::{Kind, PublicKind, Resource, ResourceKey, Spec};
 use kenger_types::route::Route;
-use kenger_types::{Invalid, NamespaceName, Revision, parse};
+use kenger_types::{Invalid, NamespaceName, Revision, parse, secret};
 use maud::{Markup, html};
 use serde_json::Value;
 
@@ -30,6 +30,7 @@ impl Editor<'_> {
         let current = found.filter(|_| !self.is_new());
         let mut options = current.map(|route| route.spec.clone()).unwrap_or_default().value();
         let stored_target = options.as_object_mut().and_then(|options| options.remove(NAMESPACE));
+        let is_hidden = self.hide(&mut options);
         let stored_options = spec_lines(&options);
         let target =
             self.typed("target", stored_target.as_ref().and_then(Value::as_str).unwrap_or_default()).trim();
@@ -48,6 +49,7 @@ impl Editor<'_> {
             (self.name_input(language.of("Host and path", "主机与路径"), "shop.example.com/api"))
             label { (language.of("Namespace", "命名空间")) input type="text" name="target" value=(target); }
             (self.text_area(language.of("Options (TOML)", "选项（TOML）"), text, ROUTE_EXAMPLE))
+            (self.reveal_link(is_hidden))
             (self.login_inputs())
             (self.conflict_check(revision(current)).input(language))
         };
@@ -58,6 +60,11 @@ impl Editor<'_> {
             None => language.of("Add the route", "添加路由").to_owned(),
         };
         Some(Dialog { title, fields, plan })
+    }
+
+    /// Returns whether it has hidden a secret of the route.
+    fn hide(&self, route: &mut Value) -> bool {
+        !self.shows_secrets() && secret::hide(secret::of_route, route)
     }
 
     /// Adds the namespace of the field to the options, unless they name another one.
@@ -121,15 +128,17 @@ impl Editor<'_> {
             "它的请求将转到范围更大的路由，或返回 404。",
         );
         let command = words(["route", "delete", name, &format!("--if-revision={base}")]);
+        let mut spec = route.spec.value();
+        let is_hidden = self.hide(&mut spec);
         let plan = Plan {
             warnings: vec![warning.to_owned()],
-            diff: diff(language, &spec_lines(&route.spec.value()), ""),
+            diff: diff(language, &spec_lines(&spec), ""),
             has_conflict: check.has_conflict(),
             ..Plan::new(path::RESOURCE_BATCH, &batch, command)
         };
         Dialog {
             title: say!(language, "Delete the route {name}", "删除路由 {name}"),
-            fields: check.input(language),
+            fields: html! { (self.reveal_link(is_hidden)) (check.input(language)) },
             plan: Ok(plan),
         }
     }
@@ -148,20 +157,36 @@ impl Editor<'_> {
     }
 
     /// The diff shows the spec as it will be stored.
-    fn put<K: Kind>(&self, name: &str, current: Option<&Resource>, spec: Value) -> Result<Plan, Obstacle> {
+    fn put<K: Kind>(
+        &self,
+        name: &str,
+        current: Option<&Resource>,
+        mut spec: Value,
+    ) -> Result<Plan, Obstacle> {
         let language = self.language;
-        let (key, spec) = normalize::<K>(name, spec)?;
+        let find = secret::of_kind(K::NAME);
         let stored = current.map(|resource| resource.spec.clone()).unwrap_or_default();
+        if let Some(missing) = secret::keep_stored(find, &mut spec, stored.value()).first() {
+            return Err(Invalid(format!("{missing} is hidden, but none is stored")).into());
+        }
+        let (key, spec) = normalize::<K>(name, spec)?;
         if spec == stored {
             return Err(self.unchanged());
         }
 
-        let lines = spec_lines(&spec.value());
+        // The page has the request too, so that gets only the secrets which the viewer has typed.
+        let [mut before, mut after, mut sent] = [stored.value(), spec.value(), spec.value()];
+        if !self.shows_secrets() {
+            secret::hide_stored(find, &mut sent, stored.value());
+            secret::hide_change(find, &mut before, &mut after);
+        }
+
+        let lines = spec_lines(&sent);
         let input = format!("[{}.{}]\n{lines}", K::NAME, kenger_manifest::toml_key(key.name.as_str()));
         let check = self.conflict_check(revision(current));
         let mut batch = ResourceBatch::default();
         batch.create_namespaces = true;
-        batch.put.push(ResourcePut::new(key, spec.clone(), Some(check.base())));
+        batch.put.push(ResourcePut::new(key, sent.try_into()?, Some(check.base())));
 
         let plan = Plan {
             effects: vec![
@@ -169,7 +194,7 @@ impl Editor<'_> {
                     .of("All gateways apply the change immediately.", "所有网关会立即应用此更改。")
                     .to_owned(),
             ],
-            diff: diff(language, &spec_lines(&stored.value()), &lines),
+            diff: diff(language, &spec_lines(&before), &spec_lines(&after)),
             input: Some(input),
             has_conflict: check.has_conflict(),
             ..Plan::new(path::RESOURCE_BATCH, &batch, words(["apply", "-"]))

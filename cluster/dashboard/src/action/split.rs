@@ -115,11 +115,14 @@ impl Scope<'_> {
                 let shares =
                     split.shares.iter().map(|(version, share)| format!("{}={share}", version.label()));
                 let sticky = split.sticky.iter().map(|key| format!("sticky={key}"));
-                join(language, shares.chain(split.rules.iter().map(ToString::to_string)).chain(sticky))
+                let rules = split.rules.iter().map(|rule| format!("{}=…={}", rule.key, rule.version));
+                join(language, shares.chain(rules).chain(sticky))
             }
             None => language.of("no split", "不划分流量").to_owned(),
         };
-        ConflictCheck::of_part(self.fields, namespace.mod_revision, text)
+        let rules = namespace.split.iter().flat_map(|split| &split.rules);
+        let digest = digest(&format!("{text}{:?}", Vec::from_iter(rules.map(|rule| &rule.value))));
+        ConflictCheck::of_digest(self.fields, namespace.mod_revision, text, digest)
     }
 
     /// Returns the text of each version's field. A field stays when the nodes of its version leave.

@@ -186,7 +186,7 @@ async fn changes_of_the_configuration_reach_only_its_subscribers_and_leave_no_ga
     publisher.run(add_namespace("a"));
     let value = ConfigValue::new(ValueType::Int, &1.into()).unwrap();
     let (key, description) = ("key".parse().unwrap(), Description::default());
-    publisher.run(Command::AddConfig { key, value, description });
+    publisher.run(Command::AddConfig { key, value, description, is_secret: false });
 
     let Ok(FeedItem::Event(event)) = next(&mut config).await else { panic!("expected an event") };
     assert!(event.revision == Revision(2) && event.config.len() == 1 && event.changes.is_empty());

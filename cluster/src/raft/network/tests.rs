@@ -70,8 +70,12 @@ fn entry(index: u64) -> EntryOf<TypeConfig> {
     // Without the quotes.
     let text = "v".repeat(CONFIG_VALUE_MAX_BYTES - 2);
     let value = ConfigValue::new(ValueType::Str, &text.into()).unwrap();
-    let command =
-        Command::AddConfig { key: "key".parse().unwrap(), value, description: Description::default() };
+    let command = Command::AddConfig {
+        key: "key".parse().unwrap(),
+        value,
+        description: Description::default(),
+        is_secret: false,
+    };
     let proposal = Proposal::new(0, command);
     EntryOf::<TypeConfig> { log_id: log_id(index), payload: EntryPayload::Normal(proposal) }
 }

@@ -20,12 +20,13 @@ impl Transition<'_> {
         key: &ConfigKey,
         value: &ConfigValue,
         description: &Description,
+        is_secret: bool,
     ) -> Result<Output, Rejection> {
         if self.state.config.get(key.as_str()).is_some() {
             return Err(Rejection::ConfigExists(key.to_string()));
         }
         let id = self.state.config.next_id;
-        self.write_config(&[ConfigWrite::put(key, value, Some(description))])?;
+        self.write_config(&[ConfigWrite::put(key, value, Some(description)).marked(Some(is_secret))])?;
         self.find_config(id).map(Output::Config)
     }
 
@@ -34,11 +35,12 @@ impl Transition<'_> {
         id: ConfigId,
         value: &ConfigValue,
         description: Option<&Description>,
+        is_secret: Option<bool>,
         if_revision: Option<Revision>,
     ) -> Result<Output, Rejection> {
         let before = self.find_config(id)?;
         check_revision(if_revision, before.mod_revision)?;
-        self.write_config(&[ConfigWrite::put(&before.key, value, description)])?;
+        self.write_config(&[ConfigWrite::put(&before.key, value, description).marked(is_secret)])?;
         self.find_config(id).map(Output::Config)
     }
 
@@ -103,7 +105,10 @@ impl Transition<'_> {
             return before.cloned().map(ConfigEffect::Deleted);
         };
         let description = write.description.as_ref().or(before.map(|before| &before.description));
-        if before.is_some_and(|before| before.value == *value && description == Some(&before.description)) {
+        let is_secret = write.is_secret.unwrap_or(before.is_some_and(|before| before.is_secret));
+        if before.is_some_and(|it| {
+            (&it.value, Some(&it.description), it.is_secret) == (value, description, is_secret)
+        }) {
             return None;
         }
 
@@ -115,6 +120,7 @@ impl Transition<'_> {
             created_at_ms: before.map_or(self.at_ms, |before| before.created_at_ms),
             updated_at_ms: self.at_ms,
             mod_revision: self.revision,
+            is_secret,
         });
         store.put(Arc::clone(&record));
         Some(ConfigEffect::Put(record))

@@ -87,9 +87,11 @@ impl Transition<'_> {
             Command::Drain { key, is_draining, if_revision } => self.drain(key, *is_draining, *if_revision),
             Command::Declare { key, declared, if_revision } => self.declare(key, declared, *if_revision),
             Command::Displace { id, if_revision } => self.displace(*id, *if_revision),
-            Command::AddConfig { key, value, description } => self.add_config(key, value, description),
-            Command::UpdateConfig { id, value, description, if_revision } => {
-                self.update_config(*id, value, description.as_ref(), *if_revision)
+            Command::AddConfig { key, value, description, is_secret } => {
+                self.add_config(key, value, description, *is_secret)
+            }
+            Command::UpdateConfig { id, value, description, if_revision, is_secret } => {
+                self.update_config(*id, value, description.as_ref(), *is_secret, *if_revision)
             }
             Command::DeleteConfig { id, if_revision } => self.delete_config(*id, *if_revision),
             Command::WriteConfig { writes } => self.write_config(writes),

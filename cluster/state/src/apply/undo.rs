@@ -72,10 +72,12 @@ impl Transition<'_> {
     fn restore_config(&mut self, key: &ConfigKey, before: Option<&Value>) -> Result<Output, Rejection> {
         let current = self.state.config_entry(key.as_str()).map(|entry| entry.id);
         match (before, current) {
-            (Some(Value::Config { value, description }), Some(id)) => {
-                self.update_config(id, value, Some(description), None)
+            (Some(Value::Config { value, description, is_secret }), Some(id)) => {
+                self.update_config(id, value, Some(description), Some(*is_secret), None)
             }
-            (Some(Value::Config { value, description }), None) => self.add_config(key, value, description),
+            (Some(Value::Config { value, description, is_secret }), None) => {
+                self.add_config(key, value, description, *is_secret)
+            }
             (_, Some(id)) => self.delete_config(id, None),
             (_, None) => Err(Rejection::ConfigNotFound(format!("{key:?}"))),
         }

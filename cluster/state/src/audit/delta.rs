@@ -80,6 +80,8 @@ pub enum Value {
     Config {
         value: ConfigValue,
         description: Description,
+        #[serde(with = "crate::since::v10")]
+        is_secret: bool,
     },
     Resource {
         spec: Spec,
@@ -134,7 +136,7 @@ impl Value {
                     .map(|rule| OVERHEAD_BYTES + rule.value.as_str().len() + rule.version.as_str().len());
                 shares.chain(rules).sum()
             }
-            Value::Config { value, description } => value.json().len() + description.as_str().len(),
+            Value::Config { value, description, .. } => value.json().len() + description.as_str().len(),
             Value::Resource { spec, .. } => spec.json().len(),
             Value::Text(text) => text.len(),
             Value::Weight { .. } => 0,
@@ -206,7 +208,9 @@ impl Delta {
     pub fn config_undo(&self) -> Option<ConfigWrite> {
         let Subject::Config(key) = &self.target.subject else { return None };
         Some(match &self.before {
-            Some(Value::Config { value, description }) => ConfigWrite::put(key, value, Some(description)),
+            Some(Value::Config { value, description, is_secret }) => {
+                ConfigWrite::put(key, value, Some(description)).marked(Some(*is_secret))
+            }
             _ => ConfigWrite::delete(key),
         })
     }

@@ -55,7 +55,11 @@ impl State {
             Subject::Split => namespace?.split.clone().map(Value::Split),
             Subject::Config(key) => {
                 let entry = self.config_entry(key.as_str())?;
-                Some(Value::Config { value: entry.value.clone(), description: entry.description.clone() })
+                Some(Value::Config {
+                    value: entry.value.clone(),
+                    description: entry.description.clone(),
+                    is_secret: entry.is_secret,
+                })
             }
             Subject::Resource(..) => {
                 let record = self.resources.get(&self.resource_key_of(target)?)?;

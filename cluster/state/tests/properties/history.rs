@@ -226,6 +226,7 @@ impl Resolver<'_> {
                 key: NAMES[step.name].parse().unwrap(),
                 value: self.config_value(),
                 description: "a description".parse().unwrap(),
+                is_secret: step.flag && self.state.schema() >= Schema::V10,
             },
             Kind::DeleteConfig => Command::DeleteConfig { id, if_revision },
             Kind::WriteConfig if self.state.schema() >= Schema::V9 => {
@@ -241,6 +242,7 @@ impl Resolver<'_> {
                 value: self.config_value(),
                 description: step.flag.then(|| "another description".parse().unwrap()),
                 if_revision,
+                is_secret: None,
             },
         }
     }

@@ -210,11 +210,13 @@ fn command(name: &str, from: &mut Arguments<'_>) -> Command {
             key: parsed(from.position(0)),
             value: from.config_value(),
             description: from.named("description").unwrap_or_default(),
+            is_secret: from.named("secret").unwrap_or(false),
         },
         "update-config" => Command::UpdateConfig {
             id: config_id(from.position(0)),
             value: from.config_value(),
             description: from.named("description"),
+            is_secret: from.named("secret"),
             if_revision,
         },
         "delete-config" => Command::DeleteConfig { id: config_id(from.position(0)), if_revision },

@@ -199,12 +199,13 @@ fn node_view(node: &Node) -> String {
 fn config_record(record: &ConfigRecord) -> String {
     let description = Some(&record.description).filter(|text| !text.as_str().is_empty());
     format!(
-        "#{} {} {}={}{} created={} updated={} rev={}",
+        "#{} {} {}={}{}{} created={} updated={} rev={}",
         record.id,
         record.key,
         record.value.value_type(),
         record.value.json(),
         given("description", description),
+        if record.is_secret { " secret" } else { "" },
         record.created_at_ms,
         record.updated_at_ms,
         record.mod_revision

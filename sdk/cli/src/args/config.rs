@@ -8,7 +8,7 @@ use kenger_types::config::ValueType;
 use kenger_types::token::KeyPrefix;
 use kenger_types::{ConfigKey, Description, Invalid, Revision, parse};
 
-use super::values::{Condition, Stale};
+use super::values::{Condition, ForceConflicts, List, Stale, Switch};
 use crate::output::Destination;
 
 #[derive(Debug, Subcommand)]
@@ -43,7 +43,7 @@ pub(crate) enum ConfigCommand {
     /// Set and delete several entries atomically
     Batch(ConfigBatchArgs),
     /// Print entries as a TOML file, which `config import` reads
-    #[command(after_help = "Example: kengerctl config export shop.")]
+    #[command(after_help = "Example: kengerctl config export shop. --hide-secrets")]
     Export {
         /// Only keys that start with this text
         prefix: Option<KeyPrefix>,
@@ -63,10 +63,11 @@ pub(crate) enum ConfigCommand {
 Examples:
   kengerctl config set shop.timeout 30 --type int
   kengerctl config set shop.limits --type json --file limits.json
-  date | kengerctl config set shop.deployed --file -")]
+  kengerctl config set shop.db.password --secret --file - < password.txt
+  kengerctl config set shop.api_key --secret")]
 // clap would put the key last.
-#[command(override_usage = "kengerctl config set [OPTIONS] <KEY> <VALUE|--file <FILE>>")]
-#[group(id = "source", required = true, multiple = false, args = ["value", "file"])]
+#[command(override_usage = "kengerctl config set [OPTIONS] <KEY> <VALUE|--file <FILE>|--secret>")]
+#[group(id = "source", required = true, multiple = true, args = ["value", "file", "secret"])]
 pub(crate) struct ConfigSetArgs {
     /// Key of the entry
     pub(crate) key: ConfigKey,
@@ -74,8 +75,11 @@ pub(crate) struct ConfigSetArgs {
     #[arg(allow_hyphen_values = true)]
     pub(crate) value: Option<String>,
     /// Read the value from a file, or from standard input if FILE is -
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with = "value")]
     pub(crate) file: Option<PathBuf>,
+    /// Hide the value from screens and files, until --secret=false. Without a value, the stored one stays
+    #[arg(long, switch = parse::boolean)]
+    pub(crate) secret: Option<bool>,
     /// Type of the value: str, int, float, bool or json [default: that of the entry; str for a new entry]
     #[arg(long = "type", value_name = "TYPE")]
     pub(crate) value_type: Option<ValueType>,
@@ -89,7 +93,7 @@ pub(crate) struct ConfigSetArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  kengerctl config batch shop.db.user=shop2 shop.db.password=s3cret --delete shop.db.url
+  kengerctl config batch shop.db.user=shop2 shop.db.password=s3cret --secret --delete shop.db.url
   kengerctl config batch shop.limit=30 shop.burst=60 --if-revision shop.limit=1767323045678
   kengerctl config batch --file batch.json")]
 #[command(arg_required_else_help = true)]
@@ -97,6 +101,9 @@ pub(crate) struct ConfigBatchArgs {
     /// Set a value. An entry keeps its type, and a new one is a str
     #[arg(value_name = "KEY=VALUE", value_parser = assignment)]
     pub(crate) set: Vec<(ConfigKey, String)>,
+    /// Make the entries that are set secret, or public with --secret=false [default: as they are]
+    #[arg(long, switch = parse::boolean, requires = "set")]
+    pub(crate) secret: Option<bool>,
     /// Delete an entry if it exists; repeatable
     #[arg(long, value_name = "KEY")]
     pub(crate) delete: Vec<ConfigKey>,
@@ -104,7 +111,7 @@ pub(crate) struct ConfigBatchArgs {
     #[arg(long, value_name = "KEY=REVISION", value_parser = condition)]
     pub(crate) if_revision: Vec<(ConfigKey, Revision)>,
     /// Read the batch as the JSON of the API's config/batch, from standard input if FILE is -
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["set", "delete", "if_revision"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["set", "secret", "delete", "if_revision"])]
     pub(crate) file: Option<PathBuf>,
 }
 
@@ -176,7 +183,8 @@ pub(crate) struct ConfigWatchArgs {
 #[command(after_help = "\
 Examples:
   kengerctl config import shop.toml --overwrite
-  kengerctl config import .env --prefix shop.
+  kengerctl config import .env --prefix shop. --public DEBUG,ALLOWED_HOSTS
+  kengerctl config import shop.toml --replace-prefix shop.=staging.
   kengerctl config import nacos_config_export.zip --dry-run")]
 pub(crate) struct ConfigImportArgs {
     /// Output of `config export`, `config list -o json` or `consul kv export`, zip file of Nacos, or .env file; - for standard input
@@ -184,6 +192,15 @@ pub(crate) struct ConfigImportArgs {
     /// Read a .env file, and put this text before its names
     #[arg(long, value_parser = variable_prefix, conflicts_with = "nacos_namespace")]
     pub(crate) prefix: Option<KeyPrefix>,
+    /// Variables of the .env file that are no secrets; * for all [default: each new entry is secret]
+    #[arg(long, requires = "prefix", value_name = "NAME,…", value_parser = parse::list::<String>)]
+    pub(crate) public: Vec<List<String>>,
+    /// Put the entries under another prefix. All keys of the file must start with OLD
+    #[arg(long, conflicts_with = "prefix", value_name = "OLD=NEW", value_parser = replacement)]
+    pub(crate) replace_prefix: Option<(KeyPrefix, KeyPrefix)>,
+    /// Delete the keys with this prefix that are not in the file
+    #[arg(long, value_name = "PREFIX", value_parser = KeyPrefix::delimited)]
+    pub(crate) prune: Option<KeyPrefix>,
     /// Id of the Nacos namespace, which the export does not contain [default: public]
     #[arg(long, value_name = "ID")]
     pub(crate) nacos_namespace: Option<String>,
@@ -193,4 +210,15 @@ pub(crate) struct ConfigImportArgs {
     /// Replace entries that differ from the file
     #[arg(long)]
     pub(crate) overwrite: bool,
+    #[command(flatten)]
+    pub(crate) force: ForceConflicts,
+    /// Let --prune delete secrets, or all keys with its prefix, without asking
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+}
+
+fn replacement(text: &str) -> Result<(KeyPrefix, KeyPrefix), Invalid> {
+    let (old, new) =
+        text.split_once('=').ok_or_else(|| Invalid("expected OLD=NEW, such as shop.=staging.".to_owned()))?;
+    Ok((variable_prefix(old)?, variable_prefix(new)?))
 }

@@ -34,7 +34,7 @@ use kenger_types::{Invalid, NamespaceName, Revision, parse, trust};
 
 use crate::context::{Context, Contexts};
 use crate::error::{CommandError, EXIT_CODES};
-use crate::output::{Destination, Format, Output};
+use crate::output::{Destination, Format, Output, Secrets};
 
 pub(crate) use audit::{HistoryArgs, UndoArgs};
 pub(crate) use bench::{
@@ -64,7 +64,7 @@ pub(crate) use split::{SplitCommand, SplitSetArgs, StickyKey, VersionShare};
 pub(crate) use tls::TlsCommand;
 pub(crate) use token::{TokenCommand, TokenCreateArgs};
 use values::List;
-pub(crate) use values::{Address, ChangeFlags, DryRun, OrDefault, Stale, WaitOption};
+pub(crate) use values::{Address, ChangeFlags, DryRun, ForceConflicts, OrDefault, Stale, WaitOption};
 use warnings::Warnings;
 pub(crate) use webhook::{WebhookCommand, WebhookSetArgs};
 
@@ -130,6 +130,12 @@ pub(crate) struct Global {
     /// Print only the result, without status messages
     #[arg(short, long, global = true, action = ArgAction::SetTrue)]
     quiet: bool,
+    /// Print secrets: secret entries, password hashes and request headers of routes, and values of rules for testers
+    #[arg(long, global = true, conflicts_with = "hide_secrets")]
+    show_secrets: bool,
+    /// Leave secrets out of an export or a list as JSON, which need one of these two flags if there are any
+    #[arg(long, global = true)]
+    hide_secrets: bool,
 }
 
 impl Global {
@@ -204,7 +210,12 @@ impl Global {
     }
 
     pub(crate) fn output(&self) -> Output {
-        Output::new(self.output.format(), self.quiet)
+        let secrets = match (self.hide_secrets, self.show_secrets) {
+            (true, _) => Secrets::Hide,
+            (false, true) => Secrets::Show,
+            (false, false) => Secrets::Unsaid,
+        };
+        Output::new(self.output.format(), self.quiet).with_secrets(secrets)
     }
 }
 

@@ -6,13 +6,13 @@ use clap::Args;
 use kenger_types::resource::KindName;
 use kenger_types::{NamespaceName, parse};
 
-use super::values::{ChangeFlags, List, Stale, WaitOption};
+use super::values::{ChangeFlags, ForceConflicts, List, Stale, WaitOption};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   kengerctl export --ns web,shop
-  kengerctl export > resources.toml")]
+  kengerctl export --hide-secrets > resources.toml")]
 pub(crate) struct ExportArgs {
     /// Only resources of this kind: policy or route
     #[arg(long)]
@@ -47,6 +47,8 @@ pub(crate) struct ApplyOptions {
     /// Prune only in these namespaces, separated by commas
     #[arg(long, requires = "prune", value_name = "NAME,…", value_parser = parse::list::<NamespaceName>)]
     pub(crate) prune_ns: Vec<List<NamespaceName>>,
+    #[command(flatten)]
+    pub(crate) force: ForceConflicts,
     #[command(flatten)]
     pub(crate) change: ChangeFlags,
     #[command(flatten)]

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use kenger_types::token::{KeyPrefix, Role, TokenName};
-use kenger_types::{NamespaceName, parse};
+use kenger_types::{Invalid, NamespaceName, parse};
 
 use super::values::{List, Stale};
 
@@ -53,13 +53,17 @@ pub(crate) struct TokenCreateArgs {
     /// Also allow reading all namespaces
     #[arg(long, requires = "ns", conflicts_with = "read_ns")]
     pub(crate) read_all_ns: bool,
-    /// Allow reading configuration keys with these prefixes; * for all
-    #[arg(long, value_name = "PREFIX,…", value_parser = parse::list::<KeyPrefix>)]
+    /// Allow reading configuration keys with these prefixes, which end with a separator or *; * for all
+    #[arg(long, value_name = "PREFIX,…", value_parser = prefixes)]
     pub(crate) read_config: Vec<List<KeyPrefix>>,
     /// Allow reading and writing configuration keys with these prefixes; * for all
-    #[arg(long, value_name = "PREFIX,…", value_parser = parse::list::<KeyPrefix>)]
+    #[arg(long, value_name = "PREFIX,…", value_parser = prefixes)]
     pub(crate) write_config: Vec<List<KeyPrefix>>,
     /// Allow a gateway to fetch the private keys of all certificates, which --https needs
     #[arg(long)]
     pub(crate) keys: bool,
+}
+
+fn prefixes(text: &str) -> Result<List<KeyPrefix>, Invalid> {
+    parse::list::<String>(text)?.iter().map(|item| KeyPrefix::delimited(item)).collect()
 }

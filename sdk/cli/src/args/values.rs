@@ -48,6 +48,13 @@ impl From<DryRun> for ChangeFlags {
     }
 }
 
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct ForceConflicts {
+    /// Also undo what was changed by other means since the file was exported or last applied
+    #[arg(long)]
+    pub(crate) force_conflicts: bool,
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct Stale {
     /// Accept stale data; works without a leader

@@ -21,6 +21,7 @@ pub(super) async fn history(client: &Client, args: HistoryArgs, output: Output) 
     query.since = args.since;
     query.revision = args.revision;
     query.before = args.before;
+    query.show_secrets = output.shows_secrets();
     query.consistency = consistency(args.stale.stale);
 
     let mut entries = Vec::new();

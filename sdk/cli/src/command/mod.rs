@@ -8,6 +8,7 @@ mod change;
 mod cluster;
 mod config;
 mod context;
+mod file;
 mod gateway;
 mod member;
 mod namespace;

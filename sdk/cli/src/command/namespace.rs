@@ -2,7 +2,7 @@
 
 use kenger_sdk::{Client, Consistency};
 use kenger_types::api::{NamespaceAdd, NamespaceDelete, NamespaceUpdate};
-use kenger_types::{Namespace, NamespaceName, Revision};
+use kenger_types::{Namespace, NamespaceName, Revision, secret};
 use serde_json::json;
 
 use super::change::Change;
@@ -43,7 +43,9 @@ async fn list(client: &Client, stale: bool, output: Output) -> Result<(), Comman
     remark_staleness(&answer, stale, output);
     let if_empty =
         "there are no namespaces; `ns add NAME` creates one, and so does the first node that registers";
-    output.list(&answer.data, if_empty, || text(&answer.data, output.is_wide()))
+    let shown =
+        Vec::from_iter(answer.data.iter().map(|namespace| output.conceal(secret::of_splits, namespace)));
+    output.list(&shown, if_empty, || text(&answer.data, output.is_wide()))
 }
 
 fn text(namespaces: &[Namespace], wide: bool) -> String {
@@ -84,7 +86,7 @@ async fn update(client: &Client, args: NsUpdateArgs, output: Output) -> Result<(
     };
     let updated =
         Change::new(client, change, output).make(async |client| client.update_namespace(&body).await).await?;
-    output.done(&updated, || match updated.name == name {
+    output.done(&output.conceal(secret::of_splits, &updated), || match updated.name == name {
         true => format!("namespace {name:?} updated (revision {})", updated.mod_revision),
         false => {
             format!("namespace {name:?} renamed to {:?} (revision {})", updated.name, updated.mod_revision)

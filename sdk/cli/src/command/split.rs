@@ -4,15 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_sdk::{Client, Consistency, NodeQuery};
 use kenger_types::api::{SplitClear, SplitSet};
-use kenger_types::split::OTHER_VERSIONS;
-use kenger_types::{Namespace, NamespaceName, Node, NodeStatus, ServiceVersion, Share, Shares, Split};
+use kenger_types::split::{OTHER_VERSIONS, SplitRule};
+use kenger_types::{
+    Namespace, NamespaceName, Node, NodeStatus, ServiceVersion, Share, Shares, Split, secret,
+};
 use serde::Serialize;
 
 use super::change::Change;
 use super::{consistency, expect_namespace, gateway, remark_staleness};
 use crate::args::{SplitCommand, SplitSetArgs, StickyKey, VersionShare};
 use crate::error::CommandError;
-use crate::output::{Output, Table};
+use crate::output::{HIDDEN, Output, Table};
 
 pub(super) async fn run(client: &Client, command: SplitCommand, output: Output) -> Result<(), CommandError> {
     match command {
@@ -23,7 +25,7 @@ pub(super) async fn run(client: &Client, command: SplitCommand, output: Output) 
             let cleared = Change::new(client, change, output)
                 .make(async |client| client.clear_split(&body).await)
                 .await?;
-            output.done(&cleared, || {
+            output.done(&output.conceal(secret::of_splits, &cleared), || {
                 let revision = cleared.mod_revision;
                 let name = &cleared.name;
                 match cleared.split {
@@ -49,7 +51,7 @@ async fn set(client: &Client, args: SplitSetArgs, output: Output) -> Result<(), 
     let changed =
         Change::new(client, change, output).make(async |client| client.set_split(&body).await).await?;
     let state = SplitState::fetch(client, changed, Consistency::Linearizable).await?;
-    output.done(&state, || state.text().trim_end().to_owned())?;
+    output.done(&output.conceal(secret::of_splits, &state), || state.text(output).trim_end().to_owned())?;
     gateway::confirm(client, wait, &body.ns, output).await
 }
 
@@ -99,7 +101,10 @@ async fn show(
     }
     let if_empty =
         ns.map_or("no namespace has a split".to_owned(), |ns| format!("the namespace {ns:?} has no split"));
-    output.list(&shown, &if_empty, || shown.iter().map(SplitState::text).collect::<Vec<_>>().join("\n"))
+    let data = Vec::from_iter(shown.iter().map(|state| output.conceal(secret::of_splits, state)));
+    output.list(&data, &if_empty, || {
+        shown.iter().map(|state| state.text(output)).collect::<Vec<_>>().join("\n")
+    })
 }
 
 /// The split of a namespace with the nodes of each version.
@@ -137,7 +142,7 @@ impl SplitState {
         Ok(Self { ns: namespace.name, versions: versions(&split.shares, &nodes)?, split })
     }
 
-    fn text(&self) -> String {
+    fn text(&self, output: Output) -> String {
         let mut table = Table::new(&["NAMESPACE", "VERSION", ">SHARE", ">NODES", ">ONLINE"]);
         for VersionState { version, share, nodes, online } in &self.versions {
             let version = version.label();
@@ -150,7 +155,12 @@ impl SplitState {
             table.row([self.ns.to_string(), version.to_owned(), share, nodes, online]);
         }
         let sticky = self.split.sticky.iter().map(|key| format!("sticky: {key}\n"));
-        let rules = self.split.rules.iter().map(|rule| format!("rule: {rule}\n"));
+        let rules = self.split.rules.iter().map(|SplitRule { key, value, version }| {
+            format!(
+                "rule: {key}={}={version}\n",
+                if output.shows_secrets() { value.as_str() } else { HIDDEN }
+            )
+        });
         table.render() + &sticky.chain(rules).collect::<String>()
     }
 }

@@ -6,12 +6,12 @@ use kenger_sdk::{Client, DisconnectReason, Disconnected, Error, Watch, WatchEven
 use kenger_types::config::ConfigChange;
 use kenger_types::feed::{Change, ChangeEvent, NodeCause, SnapshotEvent};
 use kenger_types::token::ReadablePrefixes;
-use kenger_types::{ErrorCode, NamespaceName, Revision};
+use kenger_types::{ErrorCode, NamespaceName, Revision, secret};
 use serde::Serialize;
+use serde_json::json;
 
 use crate::args::WatchArgs;
 use crate::error::CommandError;
-use crate::output::config_value::excerpt;
 use crate::output::{Output, count};
 
 /// An event of the feed. As a line of the JSON output, it has its name.
@@ -126,10 +126,12 @@ pub(super) async fn follow(
     let mut changes_left = revisions.unwrap_or(u64::MAX);
     while changes_left > 0 {
         let update = feed.next().await?;
+        // The JSON of the configuration is for programs, and has all values.
+        let data = || if is_config { json!(update) } else { output.conceal(secret::of_splits, &update) };
         match &update {
             Update::Snapshot(snapshot) => {
                 if output.is_json() {
-                    output.line(&update, String::new)?;
+                    output.line(&data(), String::new)?;
                 } else if is_config {
                     let entries = snapshot.config.len();
                     output.remark(&format!(
@@ -149,7 +151,7 @@ pub(super) async fn follow(
                 }
             }
             Update::Change(event) => {
-                output.line(&update, || lines(event).join("\n"))?;
+                output.line(&data(), || lines(event, output).join("\n"))?;
                 changes_left -= 1;
             }
         }
@@ -158,8 +160,8 @@ pub(super) async fn follow(
 }
 
 /// Formats each change as a line.
-fn lines(event: &ChangeEvent) -> Vec<String> {
-    let config = event.config.iter().map(|change| config_line(event.revision, change));
+fn lines(event: &ChangeEvent, output: Output) -> Vec<String> {
+    let config = event.config.iter().map(|change| config_line(event.revision, change, output));
     event.changes.iter().map(|change| line(event.revision, change)).chain(config).collect()
 }
 
@@ -188,11 +190,11 @@ fn line(revision: Revision, change: &Change) -> String {
     format!("{revision:>8} {sign} {ns:<16} {what}")
 }
 
-fn config_line(revision: Revision, change: &ConfigChange) -> String {
+fn config_line(revision: Revision, change: &ConfigChange, output: Output) -> String {
     let (sign, key, what) = match change {
         ConfigChange::ConfigPut { entry } => {
             let sign = if entry.created_at == entry.updated_at { '+' } else { '~' };
-            (sign, &entry.key, format!("{} {}", entry.value_type, excerpt(&entry.value)))
+            (sign, &entry.key, format!("{} {}", entry.value_type, output.excerpt(entry)))
         }
         ConfigChange::ConfigDeleted { key, .. } => ('-', key, "deleted".to_owned()),
     };

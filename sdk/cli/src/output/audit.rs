@@ -30,7 +30,7 @@ pub(crate) fn entry(entry: &AuditEntry, is_wide: bool) -> String {
     format!("{}\n{}\n{more}", plain_line(&heading), changes(&entry.changes, is_wide))
 }
 
-fn actor(actor: &AuditActor) -> String {
+pub(crate) fn actor(actor: &AuditActor) -> String {
     let name = match (actor.kind, &actor.token) {
         (ActorKind::Client, Some(token)) => token,
         (ActorKind::Client, None) => "(no token)",

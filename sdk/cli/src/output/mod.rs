@@ -4,6 +4,7 @@
 pub(crate) mod audit;
 pub(crate) mod config_value;
 mod plain;
+mod secrets;
 mod table;
 
 use std::borrow::Borrow;
@@ -17,6 +18,7 @@ use serde::Serialize;
 pub(crate) use kenger_types::text::{age, bytes, since};
 pub use plain::plain;
 pub(crate) use plain::plain_line;
+pub(crate) use secrets::{HIDDEN, Secrets};
 pub use table::Table;
 
 use crate::error::CommandError;
@@ -62,11 +64,12 @@ impl Destination {
 pub(crate) struct Output {
     format: Format,
     quiet: bool,
+    secrets: Secrets,
 }
 
 impl Output {
     pub(crate) const fn new(format: Format, quiet: bool) -> Self {
-        Self { format, quiet }
+        Self { format, quiet, secrets: Secrets::Unsaid }
     }
 
     pub(crate) fn is_json(self) -> bool {

@@ -48,7 +48,10 @@ class ConfigClient:
         return detail.get("value") if detail else None
 
     def get_detail(self, key: str) -> Optional[dict[str, Any]]:
-        """Returns the entry with `id`, `key`, `value`, `value_type` and `description`, or None."""
+        """Returns the entry with `id`, `key`, `value`, `value_type` and `description`, or None.
+
+        A secret entry also has `secret`.
+        """
         # The registry searches for parts of keys, and lists an exact match first.
         found = self.search(key, page_size=1)
         for item in found.get("items") or []:
@@ -58,18 +61,23 @@ class ConfigClient:
         return None
 
     def set(
-        self, key: str, value: Any, value_type: str = _UNNAMED_TYPE, description: Optional[str] = None
+        self,
+        key: str,
+        value: Any,
+        value_type: str = _UNNAMED_TYPE,
+        description: Optional[str] = None,
+        *,
+        secret: Optional[bool] = None,
     ) -> dict[str, Any]:
         """Adds a key and returns its entry. Raises ValidationError if the key exists.
 
         Without `value_type`, a bool is a `bool`, and any other value a `str`.
+        With `secret=True`, screens and exports hide the value, also after later writes, until one has `secret=False`.
         """
         if value_type is _UNNAMED_TYPE and isinstance(value, bool):
             value_type = "bool"
         body = {"key": key, "value": value, "value_type": value_type}
-        if description is not None:
-            body["description"] = description
-        return self._change("add", body)
+        return self._change("add", {**body, **_given(description=description, secret=secret)})
 
     def update(
         self,
@@ -77,11 +85,13 @@ class ConfigClient:
         value: Optional[Any] = None,
         value_type: Optional[str] = None,
         description: Optional[str] = None,
+        *,
+        secret: Optional[bool] = None,
     ) -> dict[str, Any]:
         """Changes the given fields and returns the entry."""
         if value_type is None and _depends_on_type(value):
             value_type = _type_to_keep(self._by_id(config_id), value)
-        given = _given(value=value, value_type=value_type, description=description)
+        given = _given(value=value, value_type=value_type, description=description, secret=secret)
         return self._change("update", {"id": config_id, **given})
 
     def update_by_key(
@@ -90,12 +100,14 @@ class ConfigClient:
         value: Optional[Any] = None,
         value_type: Optional[str] = None,
         description: Optional[str] = None,
+        *,
+        secret: Optional[bool] = None,
     ) -> dict[str, Any]:
         """Changes the given fields and returns the entry. Raises ValidationError if the key does not exist."""
         entry = self._by_key(key)
         if value_type is None and _depends_on_type(value):
             value_type = _type_to_keep(entry, value)
-        return self.update(int(entry["id"]), value, value_type, description)
+        return self.update(int(entry["id"]), value, value_type, description, secret=secret)
 
     def delete(self, config_id: int) -> bool:
         """Deletes an entry and returns True."""
@@ -123,7 +135,13 @@ class ConfigClient:
         return found
 
     def set_or_update(
-        self, key: str, value: Any, value_type: str = _UNNAMED_TYPE, description: Optional[str] = None
+        self,
+        key: str,
+        value: Any,
+        value_type: str = _UNNAMED_TYPE,
+        description: Optional[str] = None,
+        *,
+        secret: Optional[bool] = None,
     ) -> dict[str, Any]:
         """Adds the key, or changes it if it exists. Returns its entry.
 
@@ -132,12 +150,12 @@ class ConfigClient:
         """
         for _ in range(RESTARTS_MAX):
             try:
-                return self._put(key, value, value_type, description, is_conditional=True)
+                return self._put(key, value, value_type, description, secret=secret, is_conditional=True)
             except KengerKitError as error:
                 if error.error not in LOST_RACE:
                     raise
         # An entry that changes all the time must not make the call fail.
-        return self._put(key, value, value_type, description, is_conditional=False)
+        return self._put(key, value, value_type, description, secret=secret, is_conditional=False)
 
     def batch(
         self,
@@ -146,12 +164,14 @@ class ConfigClient:
         delete: Iterable[str] = (),
         if_revision: Optional[Mapping[str, int]] = None,
         value_types: Optional[Mapping[str, str]] = None,
+        secret: Optional[bool] = None,
     ) -> dict[str, Any]:
         """Sets and deletes several keys: all in one revision, or none. Returns `revision` and the `changed` keys.
 
         Unless `value_types` names a key's type, its entry is read first, and keeps its type as in `set_or_update`.
         Otherwise it gets the value's own type.
         `if_revision` has the `mod_revision` that a key must have; 0 if it must not exist.
+        `secret` applies to all of `values`.
         """
         if isinstance(delete, str):
             raise TypeError(f"delete takes a list of keys, such as [{delete!r}]")
@@ -161,7 +181,9 @@ class ConfigClient:
         types = value_types or {}
         conditions = if_revision or {}
 
-        puts = [self._batch_put(key, value, types.get(key)) for key, value in values.items()]
+        puts = [
+            {**self._batch_put(key, value, types.get(key)), **_given(secret=secret)} for key, value in values.items()
+        ]
         deletes = [{"key": key} for key in delete]
         for write in puts + deletes:
             write.update(_given(if_revision=conditions.get(write["key"])))
@@ -179,15 +201,22 @@ class ConfigClient:
         return ConfigWatch(self._http, prefix, on_change, cache=cache)
 
     def _put(
-        self, key: str, value: Any, value_type: str, description: Optional[str], *, is_conditional: bool
+        self,
+        key: str,
+        value: Any,
+        value_type: str,
+        description: Optional[str],
+        *,
+        secret: Optional[bool],
+        is_conditional: bool,
     ) -> dict[str, Any]:
         detail = self.get_detail(key)
         if detail is None:
-            return self.set(key, value, value_type, description)
+            return self.set(key, value, value_type, description, secret=secret)
         if value_type is _UNNAMED_TYPE:
             value = _for_entry(detail, value)
         if value_type is not _UNNAMED_TYPE or (isinstance(value, str) and detail.get("value_type") not in NUMBER_TYPES):
-            return self.update(detail["id"], value, value_type, description)
+            return self.update(detail["id"], value, value_type, description, secret=secret)
 
         if _fits(value, detail.get("value_type")):
             body = {"value": value, "value_type": detail["value_type"]}
@@ -195,7 +224,7 @@ class ConfigClient:
             body = _given(value=value, value_type=value_type)
         # The new type depends on the one that was read.
         condition = detail.get("mod_revision") if is_conditional else None
-        body.update(_given(description=description, if_revision=condition))
+        body.update(_given(description=description, secret=secret, if_revision=condition))
         return self._change("update", {"id": detail["id"], **body})
 
     def _batch_put(self, key: str, value: Any, value_type: Optional[str]) -> dict[str, Any]:
@@ -225,7 +254,14 @@ class ConfigClient:
     def _change(self, action: str, body: dict[str, Any]) -> dict[str, Any]:
         if "value" in body:
             body["value"] = _exact(body["value"], body.get("value_type"))
-        answer = self._http.post(f"/api/config/{action}", json=body)
+        try:
+            answer = self._http.post(f"/api/config/{action}", json=body)
+        except ValidationError as error:
+            # A member of 0.13 only says that it does not know the field.
+            if "unknown field `secret`" not in error.message:
+                raise
+            message = "a secret entry needs release 0.14 on all members; finish the upgrade first"
+            raise ValidationError(message, error.code, error=error.error) from error
         return answer.get("data") or {}
 
 

@@ -26,6 +26,8 @@ pub struct HistoryQuery {
     pub before: Option<u64>,
     /// Maximum number of entries, up to [`PAGE_MAX_ENTRIES`](kenger_types::audit::PAGE_MAX_ENTRIES).
     pub limit: Option<usize>,
+    /// Returns secrets instead of placeholders.
+    pub show_secrets: bool,
     /// The consistency of the response.
     pub consistency: Consistency,
 }
@@ -59,6 +61,7 @@ impl Client {
             .query("revision", query.revision)
             .query("before", query.before)
             .query("limit", query.limit)
+            .query("show_secrets", query.show_secrets.then_some(true))
             .consistency(query.consistency);
         self.call(&call).await
     }

@@ -89,7 +89,7 @@ impl Client {
     /// See [`Error`]. If there is an entry with the key, its code is
     /// [`ConfigExists`](ErrorCode::ConfigExists).
     pub async fn add_config(&self, body: &ConfigAdd) -> Result<ConfigEntry, Error> {
-        Ok(self.call(&Call::post(path::CONFIG_ADD, body, Repeat::Never)?).await?.data)
+        Ok(self.call(&Call::post(path::CONFIG_ADD, body, Repeat::Never)?).await.map_err(explain_mark)?.data)
     }
 
     /// Changes a configuration entry and returns its new state. Never sent twice.
@@ -97,7 +97,11 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn update_config(&self, body: &ConfigUpdate) -> Result<ConfigEntry, Error> {
-        Ok(self.call(&Call::post(path::CONFIG_UPDATE, body, Repeat::Never)?).await?.data)
+        Ok(self
+            .call(&Call::post(path::CONFIG_UPDATE, body, Repeat::Never)?)
+            .await
+            .map_err(explain_mark)?
+            .data)
     }
 
     /// Deletes a configuration entry. Never sent twice.
@@ -127,8 +131,23 @@ impl Client {
     /// # Errors
     /// See [`Error`]. If a condition fails, the code is [`RevisionMismatch`](ErrorCode::RevisionMismatch).
     pub async fn write_config(&self, batch: &ConfigBatch) -> Result<ConfigBatchResult, Error> {
-        Ok(self.call(&Call::post(path::CONFIG_BATCH, batch, Repeat::Never)?).await?.data)
+        Ok(self
+            .call(&Call::post(path::CONFIG_BATCH, batch, Repeat::Never)?)
+            .await
+            .map_err(explain_mark)?
+            .data)
     }
+}
+
+/// A member of 0.13 only says that it does not know the field.
+fn explain_mark(mut failure: Error) -> Error {
+    if let Error::Refused { error, .. } = &mut failure
+        && error.message.contains("unknown field `secret`")
+    {
+        "a secret entry needs release 0.14 on all members; finish the upgrade first"
+            .clone_into(&mut error.message);
+    }
+    failure
 }
 
 /// A member omits the keys that the token does not cover, which would otherwise read as missing.

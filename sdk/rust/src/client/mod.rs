@@ -11,6 +11,7 @@ mod config;
 mod endpoints;
 mod failover;
 mod failures;
+mod files;
 mod gateway;
 mod inventory;
 mod members;

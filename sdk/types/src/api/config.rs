@@ -38,12 +38,15 @@ pub struct ConfigAdd {
     /// The purpose of the entry. Default: empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<Description>,
+    /// Hides the value from screens and files. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<bool>,
 }
 
 impl ConfigAdd {
     /// Returns an entry without a description.
     pub const fn new(key: ConfigKey, value: Value, value_type: ValueType) -> Self {
-        Self { key, value, value_type, description: None }
+        Self { key, value, value_type, description: None, secret: None }
     }
 }
 
@@ -67,6 +70,9 @@ pub struct ConfigUpdate {
     /// The purpose of the entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<Description>,
+    /// Hides the value from screens and files, or shows it again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<bool>,
     /// If set, the request is refused unless the entry's `mod_revision` equals it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub if_revision: Option<Revision>,

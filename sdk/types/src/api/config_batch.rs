@@ -44,6 +44,8 @@ pub struct ConfigPut {
     pub value: ConfigValue,
     /// `None` keeps the description of an existing entry.
     pub description: Option<Description>,
+    /// Whether the entry is secret. `None` keeps that of an existing entry.
+    pub secret: Option<bool>,
     /// The required `mod_revision`; 0 requires that the entry does not exist.
     pub if_revision: Option<Revision>,
 }
@@ -51,7 +53,7 @@ pub struct ConfigPut {
 impl ConfigPut {
     /// Returns a put without a condition.
     pub const fn new(key: ConfigKey, value: ConfigValue) -> Self {
-        Self { key, value, description: None, if_revision: None }
+        Self { key, value, description: None, secret: None, if_revision: None }
     }
 }
 
@@ -69,6 +71,9 @@ struct PutFields {
     /// The purpose of the entry. Default: unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     description: Option<Description>,
+    /// Hides the value from screens and files, or shows it again. Default: unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    secret: Option<bool>,
     /// The required `mod_revision`; 0 requires that the entry does not exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     if_revision: Option<Revision>,
@@ -78,17 +83,17 @@ impl TryFrom<PutFields> for ConfigPut {
     type Error = Invalid;
 
     fn try_from(
-        PutFields { key, value, value_type, description, if_revision }: PutFields,
+        PutFields { key, value, value_type, description, secret, if_revision }: PutFields,
     ) -> Result<Self, Invalid> {
         let value =
             ConfigValue::new(value_type, &value).map_err(|error| Invalid(format!("{key:?}: {error}")))?;
-        Ok(Self { key, value, description, if_revision })
+        Ok(Self { key, value, description, secret, if_revision })
     }
 }
 
 impl From<ConfigPut> for PutFields {
-    fn from(ConfigPut { key, value, description, if_revision }: ConfigPut) -> Self {
-        Self { key, value: value.value(), value_type: value.value_type(), description, if_revision }
+    fn from(ConfigPut { key, value, description, secret, if_revision }: ConfigPut) -> Self {
+        Self { key, value: value.value(), value_type: value.value_type(), description, secret, if_revision }
     }
 }
 

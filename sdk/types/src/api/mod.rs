@@ -11,6 +11,7 @@ use crate::limits::{BATCH_BODY_MAX_BYTES, BODY_MAX_BYTES, CALL_REPORT_MAX_BYTES}
 
 mod config;
 mod config_batch;
+mod file;
 mod heard;
 mod heartbeat;
 mod namespace;
@@ -24,6 +25,7 @@ pub mod tls;
 
 pub use config::*;
 pub use config_batch::*;
+pub use file::*;
 pub use heard::*;
 pub use heartbeat::*;
 pub use namespace::*;
@@ -38,6 +40,7 @@ pub use sync::*;
 pub fn body_max_bytes(path: &str) -> usize {
     match path {
         path::RESOURCE_BATCH | path::CONFIG_BATCH => BATCH_BODY_MAX_BYTES,
+        path::FILE_DIGEST | path::FILE_CHECK | path::FILE_RECORD => BATCH_BODY_MAX_BYTES,
         path::ROLLOUT_CALLS => CALL_REPORT_MAX_BYTES,
         _ => BODY_MAX_BYTES,
     }
@@ -46,6 +49,7 @@ pub fn body_max_bytes(path: &str) -> usize {
 /// Paths of the API. Each is defined beside the types of its request and response.
 pub mod path {
     pub use crate::api::config::paths::*;
+    pub use crate::api::file::paths::*;
     pub use crate::api::heartbeat::paths::*;
     pub use crate::api::namespace::paths::*;
     pub use crate::api::node::paths::*;

@@ -90,7 +90,8 @@ pub struct AuditChange {
     pub ns: Option<NamespaceName>,
     /// The object's name, unless its namespace or the cluster has only one of the kind.
     pub name: Option<String>,
-    /// `null` if the object did not exist, `"(redacted)"` if it is secret, `"(omitted)"` if the entry was too large.
+    /// `null` if the object did not exist, `"(redacted)"` for a token or key, `"(omitted)"` if the entry was too large.
+    /// A hidden secret is `["hidden"]`, or `["hidden", "changed"]` after its change. An entry then has `secret_value` instead of `value`.
     pub before: Value,
     /// As `before`.
     pub after: Value,

@@ -6,6 +6,7 @@
 use serde_json::Value;
 
 use crate::resource::Spec;
+use crate::secret;
 
 /// Stands for the value of a header.
 pub(super) const WITHHELD_VALUE: &str = "(withheld)";
@@ -36,16 +37,12 @@ fn replace_secrets(spec: &Spec) -> Option<Value> {
     }
 
     let mut route = spec.value();
-    let mut has_secrets = false;
-    for (pointer, placeholder) in [("/passwords", WITHHELD_HASH), ("/request_headers/set", WITHHELD_VALUE)] {
-        let entries = route.pointer_mut(pointer).and_then(Value::as_object_mut).into_iter().flatten();
-        // That header can only have a host name.
-        for (_, value) in entries.filter(|(name, _)| (placeholder, name.as_str()) != (WITHHELD_VALUE, "host"))
-        {
-            *value = placeholder.into();
-            has_secrets = true;
-        }
-    }
+    let secrets = secret::of_route(&mut route);
+    let has_secrets = !secrets.is_empty();
+    secrets.into_values().for_each(|value| *value = WITHHELD_VALUE.into());
+
+    let hashes = route.get_mut("passwords").and_then(Value::as_object_mut).into_iter().flatten();
+    hashes.for_each(|(_, hash)| *hash = WITHHELD_HASH.into());
     has_secrets.then_some(route)
 }
 

@@ -181,15 +181,29 @@ impl Rights {
 #[display("{_0}*")]
 pub struct KeyPrefix(String);
 
-describe!(KeyPrefix, "The start of configuration keys, such as `shop.*`. `*` matches all keys.", |_| string(
-    1,
-    CONFIG_KEY_MAX_BYTES + 1,
-    PRINTABLE
-));
+describe!(
+    KeyPrefix,
+    "The start of configuration keys, such as `shop.*`. It ends with a separator or `*`, which alone matches all keys.",
+    |_| string(1, CONFIG_KEY_MAX_BYTES + 1, PRINTABLE)
+);
 
 impl KeyPrefix {
     /// Matches every key.
     pub const ALL: Self = Self(String::new());
+
+    /// Parses a prefix that grants or deletes keys. It must end with a separator or `*`, because `shop` also covers `shopping.password`.
+    ///
+    /// # Errors
+    /// The text is no prefix, or ends with a letter or digit.
+    pub fn delimited(text: &str) -> Result<Self, Invalid> {
+        let prefix = text.parse()?;
+        if text.ends_with(char::is_alphanumeric) {
+            return Err(Invalid(format!(
+                "end the prefix with a separator, as in \"{text}.\", or write \"{text}*\" for all keys that start like that"
+            )));
+        }
+        Ok(prefix)
+    }
 
     /// Returns the start of the keys, without `*`.
     pub fn as_str(&self) -> &str {
@@ -220,7 +234,20 @@ impl FromStr for KeyPrefix {
     }
 }
 
-parse::json_string!(KeyPrefix);
+/// A serialized prefix always ends with `*`.
+impl TryFrom<String> for KeyPrefix {
+    type Error = Invalid;
+
+    fn try_from(text: String) -> Result<Self, Invalid> {
+        Self::delimited(&text)
+    }
+}
+
+impl From<KeyPrefix> for String {
+    fn from(prefix: KeyPrefix) -> Self {
+        prefix.to_string()
+    }
+}
 
 /// The configuration keys that a token may read. Any other key reads as missing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -58,6 +58,7 @@ const ALL: &[&str] = &[
     "kenger-gateway::it varnish::",
     "kenger::program auto_rollout::queries::prometheus_",
     "kenger::program dev::lua::the_lua_module_of_the_original_system_",
+    "kenger::program kengerctl::config_in_git::",
     "kenger::program monitoring::prometheus_has_data_",
     "kenger::program run::npm::pnpm_and_yarn_",
     // They compute for long, and mostly measure.

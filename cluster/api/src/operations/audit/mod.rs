@@ -4,7 +4,7 @@ mod filter;
 mod rights;
 mod view;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use kenger_cluster::has_auto_rollouts;
 use kenger_cluster::state::audit::{AuditRecord, Delta};
@@ -18,6 +18,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 pub(crate) use filter::{NamespaceFilter, is_of_key};
+pub(super) use view::entry;
 
 use super::review::make;
 use super::{At, Authorized, Consistency, Result, Reviewed, config, read, role, split};
@@ -45,6 +46,9 @@ pub(crate) struct AuditQuery {
     /// Maximum number of entries. Default: 100.
     #[schemars(range(min = 1, max = PAGE_MAX_ENTRIES))]
     limit: Option<usize>,
+    /// Returns secrets instead of placeholders, as far as the token may read them.
+    #[serde(default)]
+    show_secrets: bool,
     #[serde(default)]
     consistency: Consistency,
 }
@@ -95,9 +99,30 @@ pub(crate) fn recent(
 }
 
 /// Returns what the caller may see of a revision's entry.
-pub(crate) fn find(state: &State, caller: &Caller, revision: Revision) -> Option<AuditEntry> {
-    let query = AuditQuery { revision: Some(revision), ..AuditQuery::default() };
+pub(crate) fn find(
+    state: &State,
+    caller: &Caller,
+    revision: Revision,
+    show_secrets: bool,
+) -> Option<AuditEntry> {
+    let query = AuditQuery { revision: Some(revision), show_secrets, ..AuditQuery::default() };
     page_with_rights(state, caller, &query, &|_, _| true).entries.pop()
+}
+
+/// Returns the last change that the caller may see of each object, by its kind and name.
+pub(super) fn last_changes<'a>(
+    state: &'a State,
+    caller: &Caller,
+) -> HashMap<(String, String), (&'a AuditRecord, &'a Delta)> {
+    let mut last = HashMap::new();
+    for record in state.audit().records() {
+        for delta in record.deltas.iter().filter(|delta| rights::may_read(caller, state, delta)) {
+            let subject = &delta.target.subject;
+            let name = subject.name().or_else(|| Some(delta.ns.as_ref()?.to_string())).unwrap_or_default();
+            last.entry((subject.kind().to_owned(), name)).or_insert((&**record, delta));
+        }
+    }
+    last
 }
 
 /// Returns the revisions that are undone. An undo that was undone itself does not count.
@@ -129,7 +154,7 @@ fn page(state: &State, caller: &Caller, query: &AuditQuery, filter: Filter<'_>) 
             && query.revision.is_none_or(|revision| record.revision == Some(revision))
     };
 
-    let secrets = caller.route_secrets();
+    let disclosure = view::Disclosure::new(state, caller, query.show_secrets);
     let mut page = AuditPage::default();
     let mut bytes = 0;
     for record in state.audit().records().filter(|record| is_selected(record)) {
@@ -144,7 +169,9 @@ fn page(state: &State, caller: &Caller, query: &AuditQuery, filter: Filter<'_>) 
         }
 
         bytes += record.bytes();
-        let mut entry = view::entry(record, &deltas, &secrets);
+        let mut entry = view::entry(record);
+        entry.changes =
+            deltas.iter().map(|it| disclosure.change(record, it, [&it.before, &it.after])).collect();
         let readable = record.deltas.iter().filter(|delta| rights::may_read(caller, state, delta));
         entry.more_changes = readable.count() - deltas.len();
         page.entries.push(entry);
@@ -188,9 +215,9 @@ pub(crate) async fn undo(
 
     let mut undone = Undone::default();
     undone.revision = made.revision;
+    let disclosure = view::Disclosure::new(&state, caller, false);
     for delta in deltas {
-        let mut change = view::change(delta, &caller.route_secrets());
-        std::mem::swap(&mut change.before, &mut change.after);
+        let mut change = disclosure.change(record, delta, [&delta.after, &delta.before]);
         change.ns = rights::namespace(&state, delta).cloned();
         undone.changes.push(change);
     }

@@ -1,16 +1,77 @@
 //! Converts stored audit records to the entries that clients see.
 
+use std::collections::HashMap;
+
 use kenger_cluster::RouteSecrets;
-use kenger_cluster::state::Actor;
-use kenger_cluster::state::audit::{AuditRecord, Delta, Value};
-use kenger_types::Timestamp;
+use kenger_cluster::state::audit::{AuditRecord, Delta, Subject, Value};
+use kenger_cluster::state::{Actor, State};
 use kenger_types::audit::{ActorKind, AuditActor, AuditChange, AuditEntry};
 use kenger_types::resource::Kind;
 use kenger_types::route::{self, Route};
+use kenger_types::{ConfigKey, Timestamp, secret};
 use serde_json::json;
 
-/// Returns a record with only these of its deltas.
-pub(super) fn entry(record: &AuditRecord, deltas: &[&Delta], secrets: &RouteSecrets) -> AuditEntry {
+use crate::access::Caller;
+
+/// Decides which secrets the changes of one response have.
+pub(super) struct Disclosure<'a> {
+    routes: RouteSecrets,
+    is_requested: bool,
+    /// The id of the last record in which each key is secret. Its earlier values may be the same password.
+    secret_until: HashMap<&'a ConfigKey, u64>,
+}
+
+impl<'a> Disclosure<'a> {
+    pub(super) fn new(state: &'a State, caller: &Caller, is_requested: bool) -> Self {
+        let mut secret_until: HashMap<_, _> =
+            state.config().filter(|entry| entry.is_secret).map(|entry| (&entry.key, u64::MAX)).collect();
+
+        for record in state.audit().records() {
+            for delta in &record.deltas {
+                let mut values = delta.before.iter().chain(&delta.after);
+                if let Subject::Config(key) = &delta.target.subject
+                    && values.any(|value| matches!(value, Value::Config { is_secret: true, .. }))
+                {
+                    secret_until.entry(key).or_insert(record.id);
+                }
+            }
+        }
+        Self { routes: caller.route_secrets(), is_requested, secret_until }
+    }
+
+    /// Returns the change of a delta, from one of its values to the other.
+    pub(super) fn change(
+        &self,
+        record: &AuditRecord,
+        delta: &Delta,
+        values: [&Option<Value>; 2],
+    ) -> AuditChange {
+        let subject = &delta.target.subject;
+        let is_hidden_entry = !self.is_requested
+            && matches!(subject, Subject::Config(key) if self.secret_until.get(key).is_some_and(|id| record.id <= *id));
+        let shown = |stored: &Value| match stored {
+            Value::Resource { spec, .. }
+                if subject.kind() == Route::NAME && !self.routes.includes(stored.reference().as_ref()) =>
+            {
+                route::without_secrets(spec).as_ref().unwrap_or(spec).value()
+            }
+            _ => value(stored, if is_hidden_entry { secret::CONFIG_FIELD } else { "value" }),
+        };
+
+        let mut change = AuditChange::default();
+        change.kind = subject.kind().into();
+        change.ns.clone_from(&delta.ns);
+        change.name = subject.name();
+        [change.before, change.after] = values.map(|value| value.as_ref().map(shown).unwrap_or_default());
+        if !self.is_requested {
+            secret::hide_change(secret::of_kind(&change.kind), &mut change.before, &mut change.after);
+        }
+        change
+    }
+}
+
+/// Returns a record without its changes.
+pub(in crate::operations) fn entry(record: &AuditRecord) -> AuditEntry {
     let time = Timestamp::from_unix_ms(record.at_ms);
     let reason = record.actor.client().and_then(|client| client.reason.clone());
 
@@ -19,7 +80,6 @@ pub(super) fn entry(record: &AuditRecord, deltas: &[&Delta], secrets: &RouteSecr
     entry.reason = reason.filter(|reason| !reason.is_empty());
     entry.undoes = record.undoes;
     entry.undoable = record.undoable_deltas().is_ok();
-    entry.changes = deltas.iter().map(|delta| change(delta, secrets)).collect();
     entry
 }
 
@@ -37,25 +97,8 @@ fn actor(actor: &Actor) -> AuditActor {
     view
 }
 
-pub(super) fn change(delta: &Delta, secrets: &RouteSecrets) -> AuditChange {
-    let is_route = delta.target.subject.kind() == Route::NAME;
-    let shown = |stored: &Value| match stored {
-        Value::Resource { spec, .. } if is_route && !secrets.includes(stored.reference().as_ref()) => {
-            route::without_secrets(spec).as_ref().unwrap_or(spec).value()
-        }
-        _ => value(stored),
-    };
-
-    let mut change = AuditChange::default();
-    change.kind = delta.target.subject.kind().into();
-    change.ns.clone_from(&delta.ns);
-    change.name = delta.target.subject.name();
-    change.before = delta.before.as_ref().map(shown).unwrap_or_default();
-    change.after = delta.after.as_ref().map(shown).unwrap_or_default();
-    change
-}
-
-fn value(value: &Value) -> serde_json::Value {
+/// `config_field` names the value of a configuration entry.
+fn value(value: &Value, config_field: &str) -> serde_json::Value {
     match value {
         Value::Namespace { name, description, health_path, nodes } => {
             json!({"name": name, "description": description, "health_path": health_path, "node_count": nodes})
@@ -92,8 +135,13 @@ fn value(value: &Value) -> serde_json::Value {
             "reason": reason,
         }),
         Value::Split(split) => json!({"shares": split.shares, "sticky": split.sticky, "rules": split.rules}),
-        Value::Config { value, description } => {
-            json!({"value": value.value(), "value_type": value.value_type(), "description": description})
+        Value::Config { value, description, is_secret } => {
+            let mut entry = json!({"value_type": value.value_type(), "description": description});
+            entry[config_field] = value.value();
+            if *is_secret {
+                entry["secret"] = true.into();
+            }
+            entry
         }
         Value::Resource { spec, .. } => spec.value(),
         Value::Text(text) => json!(text),

@@ -58,7 +58,7 @@ async fn from_flags(client: &Client, args: ConfigBatchArgs) -> Result<ConfigBatc
         };
         let value = typed_value(value_type, text).and_then(|value| ConfigValue::new(value_type, &value));
         let value = value.map_err(|error| Invalid(format!("{key:?}: {error}")))?;
-        batch.put.push(ConfigPut::new(key, value));
+        batch.put.push(ConfigPut { secret: args.secret, ..ConfigPut::new(key, value) });
     }
     batch.delete.extend(args.delete.into_iter().map(ConfigRemoval::new));
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use kenger_sdk::Client;
-use kenger_types::api::ConfigPut;
 use kenger_types::config::{ConfigEntry, ConfigValue, ValueType, typed_value};
 use kenger_types::token::KeyPrefix;
 use kenger_types::{ConfigKey, Description, Invalid};
@@ -11,14 +10,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use toml::Value as Toml;
 
+use super::draft::{Draft, unless_hidden};
 use super::selection;
+use crate::command::file::{self, Digests, EXPORT_TABLE};
 use crate::document;
 use crate::error::CommandError;
 use crate::output::{Output, count};
 
 /// Has no time or revision, so that the file changes only with the entries.
-const HEADER: &str =
-    "# Kenger configuration, for `kengerctl config import`. This file may contain passwords.\n";
+const HEADER: &str = "# Kenger configuration, for `kengerctl config import`.\n";
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -26,7 +26,10 @@ struct Table {
     #[serde(rename = "type")]
     value_type: ValueType,
     /// A string for the type `json`, because TOML has neither null nor unsigned integers of 64 bits.
-    value: Toml,
+    value: Option<Toml>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    hidden: bool,
+    secret: Option<bool>,
     #[serde(default, skip_serializing_if = "is_blank")]
     description: Description,
 }
@@ -46,38 +49,75 @@ pub(super) async fn run(
         return Err(CommandError::NotFound(format!("there are no configuration keys {prefix}")));
     }
 
-    let text = render(&entries).map_err(|error| CommandError::Other(error.to_string()))?;
-    output.value(&entries, text)?;
-    output.remark(&format!(
-        "exported {}; the file may contain passwords, so keep it private",
-        count(entries.len() as u64, "key")
-    ));
+    print(client, &entries, stale, output).await?;
+
+    let secrets = entries.iter().filter(|entry| entry.secret).count() as u64;
+    let advice = match secrets {
+        0 => "none is marked as secret, so look for passwords before you share the file".to_owned(),
+        _ if output.shows_secrets() => {
+            format!("the file has {}, so keep it private", count(secrets, "secret"))
+        }
+        _ => format!("the file lacks the values of {}", count(secrets, "secret")),
+    };
+    output.remark(&format!("exported {}; {advice}", count(entries.len() as u64, "key")));
     Ok(())
 }
 
-fn render(entries: &[ConfigEntry]) -> Result<String, toml::ser::Error> {
+/// Prints a file that `config import` reads: TOML, or a JSON list.
+pub(super) async fn print(
+    client: &Client,
+    entries: &[ConfigEntry],
+    stale: bool,
+    output: Output,
+) -> Result<(), CommandError> {
+    output
+        .require_choice(entries.iter().find(|entry| entry.secret).map(|entry| format!("{:?}", entry.key)))?;
+    let objects = entries.iter().map(|entry| Ok(Draft::of(entry)?.object()));
+    let digests =
+        file::digests(client, &objects.collect::<Result<Vec<_>, Invalid>>()?, stale, output).await?;
+
+    if output.is_json() {
+        let mut items = Vec::from_iter(entries.iter().map(|entry| output.conceal_entry(entry)));
+        items.iter_mut().zip(digests).for_each(|(item, digest)| item["digest"] = digest.into());
+        return output.answer(&items, String::new);
+    }
+
+    if entries.iter().any(|entry| entry.key.as_str() == EXPORT_TABLE) {
+        return Err(CommandError::Usage(format!(
+            "the TOML file reserves the key {EXPORT_TABLE}; add -o json"
+        )));
+    }
+    let text = render(entries, output).and_then(|text| Ok(text + &file::render(&digests)?));
+    output.value(&(), text.map_err(|error| CommandError::Other(error.to_string()))?)
+}
+
+fn render(entries: &[ConfigEntry], output: Output) -> Result<String, toml::ser::Error> {
     let mut tables = BTreeMap::new();
     for entry in entries {
+        let hidden = output.hides(entry);
         let value = match entry.value_type {
-            ValueType::Json => Toml::String(entry.value.to_string()),
-            _ => Toml::try_from(&entry.value)?,
+            _ if hidden => None,
+            ValueType::Json => Some(Toml::String(entry.value.to_string())),
+            _ => Some(Toml::try_from(&entry.value)?),
         };
-        tables.insert(
-            &entry.key,
-            Table { value_type: entry.value_type, value, description: entry.description.clone() },
-        );
+        let secret = entry.secret.then_some(true);
+        let description = entry.description.clone();
+        tables.insert(&entry.key, Table { value_type: entry.value_type, value, hidden, secret, description });
     }
     Ok(format!("{HEADER}\n{}", toml::to_string(&tables)?))
 }
 
-pub(super) fn parse(text: &str) -> Result<Vec<ConfigPut>, Invalid> {
+pub(super) fn parse(text: &str) -> Result<(Vec<Draft>, Digests), Invalid> {
     // An editor or git may have converted the line ends within a value. The export escapes a real carriage return.
-    let tables: BTreeMap<ConfigKey, Toml> =
+    let mut tables: toml::Table =
         document::parse_toml(&text.replace("\r\n", "\n"), document::CONFIG_CONTAINERS_MAX)
             .map_err(|error| with_syntax(&error.0))?;
+    let digests = Digests::take(&mut tables)?;
 
-    let put = |(key, table)| entry(&key, table).map_err(|error| Invalid(format!("{key:?}: {error}")));
-    tables.into_iter().map(put).collect()
+    let draft = |(key, table): (String, _)| {
+        key.parse().and_then(|key| entry(key, table)).map_err(|error| Invalid(format!("{key:?}: {error}")))
+    };
+    Ok((tables.into_iter().map(draft).collect::<Result<_, _>>()?, digests))
 }
 
 fn with_syntax(error: &str) -> Invalid {
@@ -86,17 +126,15 @@ fn with_syntax(error: &str) -> Invalid {
     ))
 }
 
-fn entry(key: &ConfigKey, table: Toml) -> Result<ConfigPut, Invalid> {
+fn entry(key: ConfigKey, table: Toml) -> Result<Draft, Invalid> {
     // serde would quote what may be a password in a `.env` file.
     if !table.is_table() {
         return Err(with_syntax("expected a table with type and value"));
     }
-    let Table { value_type, value, description } =
+    let Table { value_type, value, hidden, secret, description } =
         table.try_into().map_err(|error: toml::de::Error| with_syntax(error.message()))?;
-    Ok(ConfigPut {
-        description: Some(description),
-        ..ConfigPut::new(key.clone(), convert(value_type, value)?)
-    })
+    let value = unless_hidden(value, hidden)?.map(|value| convert(value_type, value)).transpose()?;
+    Ok(Draft { key, value, description: Some(description), is_secret: secret })
 }
 
 fn convert(value_type: ValueType, value: Toml) -> Result<ConfigValue, Invalid> {
@@ -116,10 +154,12 @@ fn convert(value_type: ValueType, value: Toml) -> Result<ConfigValue, Invalid> {
 
 #[cfg(test)]
 mod tests {
+    use kenger_types::api::ConfigPut;
     use kenger_types::{ConfigId, Revision, Timestamp};
     use serde_json::json;
 
     use super::*;
+    use crate::output::Format;
 
     #[test]
     fn each_value_returns_exactly_also_with_other_line_ends() {
@@ -136,7 +176,8 @@ mod tests {
         ]);
         for (value_type, value) in values {
             let key: ConfigKey = "a.\"b\"/c".parse().unwrap();
-            let mut expected = ConfigPut::new(key.clone(), ConfigValue::new(value_type, &value).unwrap());
+            let mut expected =
+                Draft::from(ConfigPut::new(key.clone(), ConfigValue::new(value_type, &value).unwrap()));
             let mut entry = ConfigEntry::new(
                 ConfigId(1),
                 key,
@@ -148,9 +189,9 @@ mod tests {
             entry.description = "it's \"so\"".parse().unwrap();
             expected.description = Some(entry.description.clone());
 
-            let text = render(&[entry]).unwrap();
+            let text = render(&[entry], Output::new(Format::Table, false)).unwrap();
             for text in [text.replace('\n', "\r\n"), text] {
-                assert_eq!(parse(&text).unwrap(), [expected.clone()], "{text}");
+                assert_eq!(parse(&text).unwrap().0, [expected.clone()], "{text}");
             }
         }
     }
@@ -162,12 +203,14 @@ mod tests {
             ("[a]\ntype = 'int'\nvalue = 1.5", "an integer"),
             ("[a]\ntype = 'float'\nvalue = inf", "a number"),
             ("[a]\ntype = 'json'\nvalue = '[89860012345678901234]'", "89860012345678901234"),
+            ("[a]\ntype = 'str'\nsecret = true", "has no value"),
+            ("[a]\ntype = 'str'\nvalue = 'sesame'\nhidden = true", "remove one of the two"),
             ("[a.b]\ntype = 'int'\nvalue = 1", "with quotes"),
-            ("URL=postgres://hidden", "needs --prefix"),
-            ("PASSWORD='hidden'", "needs --prefix"),
+            ("URL=postgres://sesame", "needs --prefix"),
+            ("PASSWORD='sesame'", "needs --prefix"),
         ] {
             let message = parse(text).unwrap_err().0;
-            assert!(message.contains(error) && !message.contains("hidden"), "{message}");
+            assert!(message.contains(error) && !message.contains("sesame"), "{message}");
         }
     }
 }

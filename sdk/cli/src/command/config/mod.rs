@@ -1,6 +1,7 @@
 //! The command `config`: single entries here, and the other subcommands in their modules.
 
 mod batch;
+mod draft;
 mod exec;
 mod export;
 mod import;
@@ -22,7 +23,7 @@ use crate::args::{ConfigCommand, ConfigSetArgs, ConfigWatchArgs};
 use crate::clock;
 use crate::error::CommandError;
 use crate::input;
-use crate::output::config_value::{excerpt, text};
+use crate::output::config_value::text;
 use crate::output::{Destination, Output, Table, since};
 
 pub(super) async fn run(client: &Client, command: ConfigCommand, output: Output) -> Result<(), CommandError> {
@@ -98,13 +99,23 @@ fn not_found(key: &ConfigKey) -> CommandError {
 }
 
 async fn set(client: &Client, args: ConfigSetArgs, output: Output) -> Result<(), CommandError> {
-    let ConfigSetArgs { key, value, file, value_type, description, condition } = args;
-    let text = match (value, file) {
-        (Some(value), _) => value,
-        (None, Some(file)) => read(&file)?,
-        (None, None) => return Err(CommandError::Usage("give the value or --file".to_owned())),
-    };
+    let ConfigSetArgs { key, value, file, secret, value_type, description, condition } = args;
+    let text = file.as_deref().map(read).transpose()?.or(value);
     let before = find(client, &key, false, output).await?;
+    let Some(text) = text else {
+        before.ok_or_else(|| not_found(&key))?;
+        let if_revision = condition.if_revision;
+        let body = ConfigUpdate {
+            key: Some(key),
+            value_type,
+            description,
+            secret,
+            if_revision,
+            ..ConfigUpdate::default()
+        };
+        return report_set(&client.update_config(&body).await?, output);
+    };
+
     let value_type = match value_type.or(before.as_ref().map(|entry| entry.value_type)) {
         Some(known) => known,
         None => type_of_new(&key, &text)?,
@@ -113,16 +124,32 @@ async fn set(client: &Client, args: ConfigSetArgs, output: Output) -> Result<(),
     let entry = match (before, condition.if_revision) {
         (Some(_), if_revision) => {
             let (key, value, value_type) = (Some(key), Some(value), Some(value_type));
-            let body =
-                ConfigUpdate { key, value, value_type, description, if_revision, ..ConfigUpdate::default() };
+            let body = ConfigUpdate {
+                key,
+                value,
+                value_type,
+                description,
+                secret,
+                if_revision,
+                ..ConfigUpdate::default()
+            };
             client.update_config(&body).await?
         }
         (None, None | Some(Revision(0))) => {
-            client.add_config(&ConfigAdd { description, ..ConfigAdd::new(key, value, value_type) }).await?
+            client
+                .add_config(&ConfigAdd { description, secret, ..ConfigAdd::new(key, value, value_type) })
+                .await?
         }
         (None, Some(_)) => return Err(not_found(&key)),
     };
-    output.done(&entry, || format!("{} set (revision {})", entry.key, entry.mod_revision))
+    report_set(&entry, output)
+}
+
+fn report_set(entry: &ConfigEntry, output: Output) -> Result<(), CommandError> {
+    let mark = if entry.secret { " as a secret" } else { "" };
+    output.done(&output.conceal_entry(entry), || {
+        format!("{} set{mark} (revision {})", entry.key, entry.mod_revision)
+    })
 }
 
 /// Returns the type of a new entry for which the command names none.
@@ -163,10 +190,14 @@ async fn list(client: &Client, key: Option<String>, stale: bool, output: Output)
         if_empty = "there are no such entries among them";
     }
     let entries = &answer.data.items;
-    output.list(entries, if_empty, || table(entries, output.is_wide()))
+    if output.is_json() {
+        return export::print(client, entries, stale, output).await;
+    }
+    output.list(entries, if_empty, || table(entries, output))
 }
 
-fn table(entries: &[ConfigEntry], wide: bool) -> String {
+fn table(entries: &[ConfigEntry], output: Output) -> String {
+    let wide = output.is_wide();
     let mut titles = vec!["KEY", "TYPE", "VALUE", ">UPDATED", "DESCRIPTION"];
     if wide {
         titles.splice(3..3, [">ID", ">REVISION"]);
@@ -177,7 +208,7 @@ fn table(entries: &[ConfigEntry], wide: bool) -> String {
         let mut row = vec![
             entry.key.to_string(),
             entry.value_type.to_string(),
-            excerpt(&entry.value),
+            output.excerpt(entry),
             since(entry.updated_at, now),
             entry.description.to_string(),
         ];

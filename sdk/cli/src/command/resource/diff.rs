@@ -5,11 +5,11 @@ use std::fmt;
 
 use kenger_types::api::{ResourceBatch, ResourceBatchResult};
 use kenger_types::resource::{Resource, ResourceKey, Spec};
-use kenger_types::{Namespace, NamespaceName, Revision};
+use kenger_types::{Namespace, NamespaceName, Revision, secret};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::output::count;
+use crate::output::{Output, count};
 
 /// Also the JSON output of `apply`.
 #[derive(Serialize)]
@@ -24,8 +24,19 @@ pub(super) struct Diff {
 struct Change {
     #[serde(flatten)]
     key: ResourceKey,
-    before: Option<Spec>,
-    after: Option<Spec>,
+    /// `null` if the resource does not exist.
+    before: Value,
+    after: Value,
+}
+
+impl Change {
+    fn new(key: ResourceKey, before: Option<&Spec>, after: Option<&Spec>, output: Output) -> Self {
+        let [mut before, mut after] = [before, after].map(|spec| spec.map(Spec::value).unwrap_or_default());
+        if !output.shows_secrets() {
+            secret::hide_change(secret::of_kind(key.kind.as_str()), &mut before, &mut after);
+        }
+        Self { key, before, after }
+    }
 }
 
 impl Diff {
@@ -35,6 +46,7 @@ impl Diff {
         current: &BTreeMap<ResourceKey, Resource>,
         batch: &ResourceBatch,
         result: ResourceBatchResult,
+        output: Output,
     ) -> Self {
         let mut created_namespaces: BTreeSet<_> =
             result.resources.iter().filter_map(|put| put.ns.clone()).collect();
@@ -49,8 +61,9 @@ impl Diff {
             .map(|it| (ResourceKey { kind: it.kind.clone(), name: it.name.clone() }, None));
         let changes = BTreeMap::from_iter(puts.chain(deletes))
             .into_iter()
-            .map(|(key, after)| Change { before: current.get(&key).map(|it| it.spec.clone()), key, after })
-            .filter(|change| change.before != change.after)
+            .map(|(key, after)| (current.get(&key).map(|it| &it.spec), after, key))
+            .filter(|(before, after, _)| *before != after.as_ref())
+            .map(|(before, after, key)| Change::new(key, before, after.as_ref(), output))
             .collect();
         Self { dry_run: batch.dry_run, revision: result.revision, created_namespaces, changes }
     }
@@ -81,14 +94,14 @@ impl fmt::Display for Diff {
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sign = match (&self.before, &self.after) {
-            (None, _) => '+',
-            (_, None) => '-',
+            (Value::Null, _) => '+',
+            (_, Value::Null) => '-',
             _ => '~',
         };
         writeln!(f, "{sign} {}", self.key)?;
 
-        let before = fields(self.before.as_ref());
-        let after = fields(self.after.as_ref());
+        let before = fields(&self.before);
+        let after = fields(&self.after);
         for path in BTreeSet::from_iter(before.keys().chain(after.keys())) {
             match (before.get(path), after.get(path)) {
                 (None, Some(new)) => writeln!(f, "    + {path} = {new}")?,
@@ -102,10 +115,10 @@ impl fmt::Display for Change {
 }
 
 /// Returns the values of a spec by their dotted paths.
-fn fields(spec: Option<&Spec>) -> BTreeMap<String, Value> {
+fn fields(spec: &Value) -> BTreeMap<String, Value> {
     let mut fields = BTreeMap::new();
-    let mut pending = match spec.map(Spec::value) {
-        Some(Value::Object(object)) => Vec::from_iter(object),
+    let mut pending = match spec.clone() {
+        Value::Object(object) => Vec::from_iter(object),
         _ => Vec::new(),
     };
     while let Some((path, value)) = pending.pop() {

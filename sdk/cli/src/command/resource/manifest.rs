@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use kenger_manifest::{distinguish_headers, normalize_route, route_name, spec_fields};
-use kenger_types::resource::{Kind, Resource, ResourceKey, Spec};
+use kenger_types::resource::{Kind, ResourceKey, Spec};
 use kenger_types::route::Route;
 use kenger_types::{Invalid, parse};
 use serde::Deserialize;
 use toml::{Table, Value};
 
+use crate::command::file::Digests;
 use crate::document;
 
 /// Fits the largest export, also as UTF-16. TOML repeats a route's name for each of its five tables.
@@ -20,13 +21,12 @@ const HEADER: &str = "# Kenger resources, for `kengerctl apply`.\n";
 pub(super) type Manifest = BTreeMap<ResourceKey, Spec>;
 
 /// Sorts kinds, names and fields.
-pub(super) fn render(resources: &[Resource]) -> Result<String, toml::ser::Error> {
+pub(super) fn render(
+    specs: impl IntoIterator<Item = (ResourceKey, serde_json::Value)>,
+) -> Result<String, toml::ser::Error> {
     let mut kinds = BTreeMap::<_, BTreeMap<_, _>>::new();
-    for resource in resources {
-        kinds
-            .entry(&resource.kind)
-            .or_default()
-            .insert(&resource.name, distinguish_headers(resource.spec.value()));
+    for (key, spec) in specs {
+        kinds.entry(key.kind).or_default().insert(key.name, distinguish_headers(spec));
     }
     Ok(format!("{HEADER}\n{}", toml::to_string(&kinds)?))
 }
@@ -37,9 +37,10 @@ struct JsonEntry {
     kind: String,
     name: String,
     spec: Spec,
+    digest: Option<String>,
 }
 
-pub(super) fn parse(text: &str) -> Result<Manifest, Invalid> {
+pub(super) fn parse(text: &str) -> Result<(Manifest, Digests), Invalid> {
     if !document::is_json_list(text) {
         return parse_toml(text);
     }
@@ -48,14 +49,15 @@ pub(super) fn parse(text: &str) -> Result<Manifest, Invalid> {
     parse::check_lossless(text)?;
     let entries: Vec<JsonEntry> = serde_json::from_str(text).map_err(|error| Invalid(error.to_string()))?;
     let mut manifest = Manifest::new();
-    for JsonEntry { kind, name, spec } in entries {
-        insert(&mut manifest, &kind, &name, Ok(spec.value()))?;
+    for JsonEntry { kind, name, spec, .. } in &entries {
+        insert(&mut manifest, kind, name, Ok(spec.value()))?;
     }
-    Ok(manifest)
+    Ok((manifest, Digests::of_items(entries.into_iter().map(|entry| entry.digest))))
 }
 
-fn parse_toml(text: &str) -> Result<Manifest, Invalid> {
-    let kinds: Table = document::parse_toml(text, document::RESOURCE_CONTAINERS_MAX)?;
+fn parse_toml(text: &str) -> Result<(Manifest, Digests), Invalid> {
+    let mut kinds: Table = document::parse_toml(text, document::RESOURCE_CONTAINERS_MAX)?;
+    let digests = Digests::take(&mut kinds)?;
 
     let mut manifest = Manifest::new();
     for (kind, resources) in kinds {
@@ -68,7 +70,7 @@ fn parse_toml(text: &str) -> Result<Manifest, Invalid> {
             insert(&mut manifest, &kind, &name, to_json(&kind, &name, &fields))?;
         }
     }
-    Ok(manifest)
+    Ok((manifest, digests))
 }
 
 fn to_json(kind: &str, name: &str, fields: &Value) -> Result<serde_json::Value, Invalid> {
@@ -111,6 +113,7 @@ fn insert(
 
 #[cfg(test)]
 mod tests {
+    use kenger_types::resource::Resource;
     use kenger_types::{Revision, Timestamp};
     use serde_json::json;
 
@@ -132,6 +135,8 @@ mod tests {
             Resource::new(key, None, spec.try_into().unwrap(), Timestamp::from_unix_ms(0), Revision(1))
         });
 
+        let render = |resources: &[Resource]| render(resources.iter().map(|it| (it.key(), it.spec.value())));
+        let parse = |text: &str| parse(text).map(|(manifest, _)| manifest);
         let text = render(&resources).unwrap();
         resources.reverse();
         assert_eq!(render(&resources).unwrap(), text);
@@ -151,6 +156,7 @@ mod tests {
             ("[route.'a.example']\n[route.'https://A.example/']", "route \"a.example\" occurs twice"),
             ("[policy.web]\n[policy.'web ']", "policy \"web\" occurs twice"),
             (r#"[{"kind": "policy", "name": "web"}]"#, "missing field `spec` at line 1"),
+            ("[[_export]]\ndigests = []\nrate = '1/s'", "put new lines above this table"),
             ("[policy.'']", "must not be empty"),
             ("[policy.web.timeouts]\nresponse = inf", "policy \"web\": timeouts.response: inf"),
             ("[policy.web.timeouts]\nresponse = 00:05:00", "timeouts.response: 00:05:00 is a TOML date"),

@@ -1,26 +1,30 @@
 //! The commands `export` and `apply`. Members validate the resources, so both work with the kinds of later releases.
 
 mod diff;
+mod listing;
 mod manifest;
 mod parts;
 
 use std::collections::BTreeMap;
 
 use kenger_sdk::{Client, Consistency, Error, ResourceQuery};
-use kenger_types::api::{ResourceBatch, ResourceBatchResult, ResourceDelete, ResourcePut};
-use kenger_types::resource::{Kind, KindName, PublicKind, Resource, ResourceKey, Scope, Spec};
-use kenger_types::route::Route;
-use kenger_types::{ErrorCode, NamespaceName, Revision};
+use kenger_types::api::{FileObject, ResourceBatch, ResourceBatchResult, ResourceDelete, ResourcePut};
+use kenger_types::resource::{KindName, PublicKind, Resource, ResourceKey, Scope, Spec};
+use kenger_types::{ErrorCode, Invalid, NamespaceName, Revision, secret};
 
 use self::diff::Diff;
+pub(super) use self::listing::Listing;
 use self::manifest::Manifest;
 use super::change::Change;
+use super::file::{Digests, File};
 use super::{consistency, expect_namespace, gateway, remark_staleness};
 use crate::args::{ApplyOptions, ExportArgs};
 use crate::confirm::{confirm, require_yes};
 use crate::error::CommandError;
 use crate::input;
 use crate::output::{Output, bytes, count};
+
+type Current = BTreeMap<ResourceKey, Resource>;
 
 pub(super) async fn export(client: &Client, args: ExportArgs, output: Output) -> Result<(), CommandError> {
     let mut query = ResourceQuery::default();
@@ -36,15 +40,17 @@ pub(super) async fn export(client: &Client, args: ExportArgs, output: Output) ->
     remark_staleness(&listed, args.stale.stale, output);
     listed.data.retain(|resource| is_selected(resource, &selected));
 
-    let text = manifest::render(&listed.data).map_err(|error| CommandError::Other(error.to_string()))?;
+    let listing = Listing::new(client, &listed.data, args.stale.stale, output).await?;
+    if output.is_json() {
+        return output.answer(&listing.json(), String::new);
+    }
+
+    let text = listing.toml().map_err(|error| CommandError::Other(error.to_string()))?;
     if text.len() as u64 > manifest::MAX_BYTES {
         let max = bytes(manifest::MAX_BYTES);
         output.remark(&format!("warning: `apply` reads at most {max}; export in parts with --ns"));
     }
-    if listed.data.iter().any(|resource| is_withheld(&resource.key(), &resource.spec)) {
-        output.remark("warning: only an admin token gets password hashes and request headers, so this file cannot be applied");
-    }
-    output.value(&listed.data, text)
+    output.value(&(), text)
 }
 
 pub(super) async fn apply(
@@ -53,22 +59,29 @@ pub(super) async fn apply(
     args: ApplyOptions,
     output: Output,
 ) -> Result<(), CommandError> {
-    let file = input::name(&args.file);
-    let text = input::read_up_to(&args.file, manifest::MAX_BYTES)?;
-    let wanted = manifest::parse(&text).map_err(|error| CommandError::Usage(format!("{file}: {error}")))?;
-    check_entries(&wanted, kind.as_ref()).map_err(|error| CommandError::Usage(format!("{file}: {error}")))?;
+    let name = input::name(&args.file);
+    let (mut wanted, digests) = read(&args, kind.as_ref())?;
 
     let mut query = ResourceQuery::default();
     query.kind = kind;
     let namespaces = client.namespaces(Consistency::Linearizable).await?.data;
     let listed = client.list_resources(&query).await?;
     let current = listed.data.into_iter().map(|resource| (resource.key(), resource)).collect();
+    let mut file = File { client, name, digests, objects: Vec::new(), missing: Vec::new(), output };
+    add_wanted(&mut file, &mut wanted, &current)?;
     let batch = plan(&wanted, &current, &args);
+    file.objects.extend(batch.delete.iter().map(|it| FileObject::absent(it.kind.as_str(), it.name.as_str())));
+
+    // A dry run first shows what the file would do, if it can.
+    let change = Change::new(client, args.change, output);
+    let obstacle = match file.obstacle(args.force).await? {
+        Some(obstacle) if !change.is_dry_run() || !file.missing.is_empty() => return Err(obstacle),
+        obstacle => obstacle,
+    };
 
     // A command that failed earlier in a pipeline leaves an empty file.
-    let change = Change::new(client, args.change, output);
     let needs_yes = wanted.is_empty() && !batch.delete.is_empty() && !args.change.yes;
-    let fact = format!("{file} has no resources");
+    let fact = format!("{} has no resources", file.name);
     let action = format!("delete {}", count(batch.delete.len() as u64, "resource"));
     if needs_yes && !change.is_dry_run() {
         confirm(&fact, &action, false)?;
@@ -77,17 +90,22 @@ pub(super) async fn apply(
     let result = if batch.put.is_empty() && batch.delete.is_empty() {
         ResourceBatchResult::new(listed.revision.unwrap_or_default(), Vec::new())
     } else {
-        parts::write(&change, &batch, &current, output).await.map_err(|error| in_file(error, &file))?
+        parts::write(&change, &batch, &current, output).await.map_err(|error| in_file(error, &file.name))?
     };
 
-    let diff = Diff::new(&namespaces, &current, &batch, result);
+    let diff = Diff::new(&namespaces, &current, &batch, result, output);
     if change.is_dry_run() {
         output.answer(&diff, || format!("{diff}\n"))?;
-        return if needs_yes { Err(require_yes(&fact, &action)) } else { change.finish().map(drop) };
+        let obstacle = obstacle.or_else(|| needs_yes.then(|| require_yes(&fact, &action)));
+        return obstacle.map_or_else(|| change.finish().map(drop), Err);
     }
+    file.record().await;
     output.done(&diff, || diff.to_string())?;
     change.finish()?;
+    affected(&wanted, &current, &batch).confirm(client, args.wait, output).await
+}
 
+fn affected(wanted: &Manifest, current: &Current, batch: &ResourceBatch) -> gateway::Affected {
     // Includes unchanged resources, so that repeating an unconfirmed command waits again.
     let mut affected = gateway::Affected::default();
     let deleted = batch.delete.iter().map(|delete| (&delete.kind, &delete.name));
@@ -100,28 +118,55 @@ pub(super) async fn apply(
             specs.into_iter().flatten().filter(|_| counts).filter_map(|spec| spec.reference().ok()?);
         affected.add_resource(kind.as_str(), name.as_str(), targets);
     }
-    affected.confirm(client, args.wait, output).await
+    affected
 }
 
 /// `kind` is the only one that the command accepts.
-fn check_entries(wanted: &Manifest, kind: Option<&KindName>) -> Result<(), String> {
+fn read(args: &ApplyOptions, kind: Option<&KindName>) -> Result<(Manifest, Digests), CommandError> {
+    let usage = |error: String| CommandError::Usage(format!("{}: {error}", input::name(&args.file)));
+    let text = input::read_up_to(&args.file, manifest::MAX_BYTES)?;
+    let (wanted, digests) = manifest::parse(&text).map_err(|error| usage(error.0))?;
+
     if let Some(kind) = kind
         && let Some(other) = wanted.keys().find(|key| key.kind != *kind)
     {
-        return Err(format!("{other} is not a {kind}; `kengerctl apply` accepts all kinds"));
+        return Err(usage(format!("{other} is not a {kind}; `kengerctl apply` accepts all kinds")));
     }
+    Ok((wanted, digests))
+}
 
-    match wanted.iter().find(|(key, spec)| is_withheld(key, spec)) {
-        Some((key, _)) => Err(format!(
-            "{key} lacks its password hashes or request headers, which were withheld from the token of the export; \
-             export it again with an admin token"
-        )),
-        None => Ok(()),
+/// Gives the wanted resources the stored secrets that they hide, and describes them for the members' check.
+fn add_wanted(file: &mut File<'_>, wanted: &mut Manifest, current: &Current) -> Result<(), Invalid> {
+    for (key, spec) in wanted {
+        let find = secret::of_kind(key.kind.as_str());
+        let stored = current.get(key);
+        let mut fields = spec.value();
+        let is_hidden = secret::is_hidden(find, &mut fields);
+        if is_hidden {
+            let missing =
+                secret::keep_stored(find, &mut fields, stored.map(|it| it.spec.value()).unwrap_or_default());
+            file.missing.extend(missing.iter().map(|secret| format!("{secret} of {key}")));
+            *spec = fields.try_into().map_err(|error| Invalid(format!("{key}: {error}")))?;
+        }
+
+        // The member reports an invalid spec.
+        let normalize = || PublicKind::find(key.kind.as_str()).ok()?.normalize(spec).ok();
+        let normalized = stored.is_none_or(|stored| stored.spec != *spec).then(normalize).flatten();
+        let mut object = FileObject::resource(key, normalized.as_ref().unwrap_or(spec));
+
+        let secrets = |object: &FileObject| object.parts.get(FileObject::SECRETS).cloned();
+        if is_hidden
+            && stored.is_some_and(|it| secrets(&FileObject::resource(key, &it.spec)) == secrets(&object))
+        {
+            object.parts.remove(FileObject::SECRETS);
+        }
+        file.objects.push(object);
     }
+    Ok(())
 }
 
 /// Each write requires the revision that was listed, so the diff shows exactly what the batch replaces.
-fn plan(wanted: &Manifest, current: &BTreeMap<ResourceKey, Resource>, args: &ApplyOptions) -> ResourceBatch {
+fn plan(wanted: &Manifest, current: &Current, args: &ApplyOptions) -> ResourceBatch {
     let mut batch = ResourceBatch::default();
     batch.create_namespaces = true;
     batch.dry_run = args.change.dry_run.dry_run;
@@ -154,10 +199,6 @@ fn is_selected(resource: &Resource, namespaces: &[NamespaceName]) -> bool {
 fn is_hidden(resource: &Resource) -> bool {
     let kind = PublicKind::find(resource.kind.as_str());
     kind.is_ok_and(|kind| kind.descriptor.scope == Scope::Reference) && resource.spec == Spec::default()
-}
-
-fn is_withheld(key: &ResourceKey, spec: &Spec) -> bool {
-    key.kind.as_str() == Route::NAME && spec.decode_known().is_ok_and(|route: Route| route.is_withheld())
 }
 
 /// Names the file before an error about one of its entries.

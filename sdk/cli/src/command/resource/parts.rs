@@ -1,18 +1,16 @@
 //! Writes changes that exceed one batch in several. All quotas together allow about four times as much as a batch.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use kenger_types::api::{ResourceBatch, ResourceBatchResult};
 use kenger_types::limits::{RESOURCE_BATCH_MAX_BYTES, RESOURCE_BATCH_MAX_WRITES};
 use kenger_types::resource::{PUBLIC_KINDS, PublicKind, Resource, ResourceKey, Scope, Spec};
 use kenger_types::{ErrorCode, Revision, Timestamp};
 
+use super::Current;
 use crate::command::change::Change;
 use crate::error::CommandError;
 use crate::output::Output;
-
-type Current = BTreeMap<ResourceKey, Resource>;
 
 /// A put or delete of the whole batch.
 struct Write {

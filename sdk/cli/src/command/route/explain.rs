@@ -33,7 +33,9 @@ struct Explanation<'a> {
     https_redirect: bool,
     #[serde(flatten)]
     outcome: Outcome<'a>,
-    spec: &'a Route,
+    #[serde(skip)]
+    found: &'a Route,
+    spec: serde_json::Value,
     certificate: Option<CertificateStatus>,
     gateways: usize,
 }
@@ -80,7 +82,8 @@ pub(super) async fn run(
             && !resolved.values().all(|route| route.allow_http)
             && serving.iter().any(|ingress| ingress.https),
         outcome: outcome(client, found).await?,
-        spec: found.value,
+        found: found.value,
+        spec: output.conceal(kenger_types::secret::of_route, found.value),
         certificate: certificate_of(&url.host, &client.certificates().await?.certificates).cloned(),
         gateways: serving.len(),
     };
@@ -197,7 +200,7 @@ impl fmt::Display for Explanation<'_> {
             Outcome::Hidden => line("namespace", "hidden from this token")?,
         }
 
-        line("options", &self.spec.options().join(", "))?;
+        line("options", &self.found.options().join(", "))?;
         line("certificate", &describe_certificate(self.certificate.as_ref()))?;
         line("served by", &count(self.gateways as u64, "gateway"))
     }

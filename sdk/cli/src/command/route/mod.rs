@@ -43,7 +43,13 @@ async fn list(client: &Client, args: RouteListArgs, output: Output) -> Result<()
         ]);
     }
 
-    let resources: Vec<_> = routes.values().map(|listed| &listed.resource).collect();
+    let resources: Vec<_> = routes.into_values().map(|listed| listed.resource).collect();
+    if output.is_json() {
+        return output.answer(
+            &resource::Listing::new(client, &resources, args.stale.stale, output).await?.json(),
+            String::new,
+        );
+    }
     let if_empty = "no routes; `kengerctl route set HOST NAMESPACE` creates one";
     output.list(&resources, if_empty, || table.render())
 }

@@ -7,7 +7,7 @@ use kenger_types::api::{ResourceBatch, ResourcePut};
 use kenger_types::resource::{ResourceKey, Spec};
 use kenger_types::review::Hazard;
 use kenger_types::route::{HeaderEdits, HeaderName, HeaderValue, Route, RouteKey};
-use kenger_types::{Invalid, Namespace, Revision, parse};
+use kenger_types::{Invalid, Namespace, Revision, parse, secret};
 use serde_json::json;
 
 use super::view;
@@ -39,14 +39,17 @@ pub(super) async fn run(client: &Client, args: &RouteSetArgs, output: Output) ->
         retry_on_conflict(args.condition.if_revision, || update(&change, &key, args, &edit_access)).await?;
     change.conclude()?;
 
-    output.done(&json!({ "name": name, "spec": after, "revision": revision }), || {
-        let (verb, earlier) = match &before {
-            None => ("created", String::new()),
-            Some(before) if *before == after => ("unchanged", String::new()),
-            Some(before) => ("updated", format!("\n  was: {}", summary(before))),
-        };
-        format!("route {name:?} {verb} (revision {revision}){earlier}\n  now: {}", summary(&after))
-    })?;
+    output.done(
+        &json!({ "name": name, "spec": output.conceal(secret::of_route, &after), "revision": revision }),
+        || {
+            let (verb, earlier) = match &before {
+                None => ("created", String::new()),
+                Some(before) if *before == after => ("unchanged", String::new()),
+                Some(before) => ("updated", format!("\n  was: {}", summary(before))),
+            };
+            format!("route {name:?} {verb} (revision {revision}){earlier}\n  now: {}", summary(&after))
+        },
+    )?;
 
     let targets = before.into_iter().chain([after]).filter_map(|route| route.namespace).collect();
     gateway::confirm_routes(client, args.wait, &[key.group].into(), &targets, output).await

@@ -3,81 +3,62 @@
 mod consul;
 mod formats;
 mod nacos;
-
-use std::collections::BTreeMap;
+mod plan;
 
 use kenger_sdk::{Client, ConfigQuery};
-use kenger_types::api::{ConfigBatch, ConfigPut};
-use kenger_types::config::{API_TOKENS, ConfigEntry, ConfigValue};
-use kenger_types::limits::{CONFIG_BATCH_MAX_BYTES, CONFIG_MAX_BYTES, CONFIG_MAX_ENTRIES};
-use kenger_types::{ConfigKey, Description, Invalid, Revision};
-use serde_json::json;
+use kenger_types::api::{ConfigBatch, FileObject};
+use kenger_types::config::API_TOKENS;
+use kenger_types::limits::{CONFIG_MAX_BYTES, CONFIG_MAX_ENTRIES};
+use kenger_types::token::KeyPrefix;
+use kenger_types::{ConfigKey, Revision};
+use serde_json::{Value, json};
 
+use self::plan::{Change, Plan, Stored, StoredEntry};
+use super::draft::Draft;
+use super::selection;
 use crate::args::ConfigImportArgs;
+use crate::command::file::{Digests, File, lines};
+use crate::confirm::{confirm, require_yes};
 use crate::error::CommandError;
 use crate::input;
 use crate::output::Output;
 
 /// Enough for a full store as base64 in UTF-16. Also bounds the unpacked size of a zip file.
 const FILE_MAX_BYTES: u64 = 4 * CONFIG_MAX_BYTES;
+const PRUNE: &str = "delete them";
 
 type Parsed<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
-type Stored = BTreeMap<ConfigKey, StoredEntry>;
-
-struct StoredEntry {
-    content: Content,
-    mod_revision: Revision,
-}
-
-#[derive(PartialEq)]
-struct Content {
-    value: ConfigValue,
-    description: Description,
-}
-
-/// An entry of the file.
-struct Change<'a> {
-    key: ConfigKey,
-    before: Option<&'a StoredEntry>,
-    after: Content,
-}
 
 pub(super) async fn run(client: &Client, args: ConfigImportArgs, output: Output) -> Result<(), CommandError> {
+    let name = input::name(&args.file);
     let bytes = input::read_bytes(&args.file, FILE_MAX_BYTES)?;
     let query = ConfigQuery { page_size: Some(CONFIG_MAX_ENTRIES), ..ConfigQuery::default() };
     let page = client.config(&query).await?.data;
-    let stored: Stored = page.items.into_iter().map(stored_entry).collect::<Result<_, _>>()?;
+    let stored: Stored = page.items.into_iter().map(StoredEntry::new).collect::<Result<_, _>>()?;
 
-    let mut changes = formats::parse(&bytes, &args, &stored)
-        .and_then(|puts| compare(puts, &stored, output))
-        .map_err(|error| CommandError::Usage(format!("{}: {error}", input::name(&args.file))))?;
+    let usage = |error: &dyn std::fmt::Display| CommandError::Usage(format!("{name}: {error}"));
+    let (drafts, digests) = read(&bytes, &args, &stored, output).map_err(|error| usage(&error))?;
+    let plan = Plan::new(&drafts, &stored, args.prune.as_ref()).map_err(|error| usage(&error))?;
     // Such an entry would look new, whether or not it exists.
     if let Some(prefixes) = &page.readable_prefixes
-        && let Some(text) = changes.iter().find_map(|change| prefixes.explain(change.key.as_str()))
+        && let Some(text) = drafts.iter().find_map(|draft| prefixes.explain(draft.key.as_str()))
     {
         return Err(CommandError::Denied(format!("{text}, so nothing was changed")));
     }
-
-    let unchanged = changes.extract_if(.., |change| change.is_unchanged()).count();
-    let keys =
-        |is_new| Vec::from_iter(changes.iter().filter(|it| it.before.is_none() == is_new).map(|it| &it.key));
-    let added = keys(true);
-    let replaced = keys(false);
-    let mut data =
-        json!({"dry_run": args.dry_run, "added": added, "replaced": replaced, "unchanged": unchanged});
-    let lines =
-        added.iter().map(|key| format!("+ {key}\n")).chain(replaced.iter().map(|key| format!("~ {key}\n")));
-    let mut text: String = lines.collect();
-    text += &format!("{} added, {} replaced, {unchanged} unchanged", added.len(), replaced.len());
-
-    let protected = replaced.first().filter(|_| !args.overwrite).map(|key| (*key).clone());
-    if let Some(key) = protected.as_ref().filter(|_| !args.dry_run) {
-        return Err(CommandError::Conflict(format!(
-            "{key:?} differs from the file, so nothing was changed; --dry-run lists such entries, and --overwrite replaces them"
-        )));
+    if let Some(prefix) = &args.prune {
+        selection::check_covered(prefix.as_str(), page.readable_prefixes.as_ref())?;
     }
 
-    let batches = split(changes);
+    let missing = plan.missing.iter().map(|key| format!("{key:?}")).collect();
+    let file = File { client, name, digests, objects: objects(&drafts, &plan), missing, output };
+    let obstacle = file.obstacle(args.force).await?;
+    let hazard =
+        args.prune.as_ref().filter(|_| !args.yes).and_then(|prefix| prune_hazard(prefix, &drafts, &plan));
+    let may_replace = args.overwrite || args.force.force_conflicts;
+    let protected = plan.changes.iter().find(|it| it.before.is_some() && it.after.is_some() && !may_replace);
+
+    let (mut data, text) = summary(&plan, &args);
+    let batches = plan.batches();
     if batches.len() > 1 {
         output.remark(&format!(
             "the changes need {} batches, so watchers will see a part of them before the rest",
@@ -86,10 +67,20 @@ pub(super) async fn run(client: &Client, args: ConfigImportArgs, output: Output)
     }
     if args.dry_run {
         let hint = if protected.is_some() { "; replacing needs --overwrite" } else { "" };
-        return output.answer(&data, || format!("{text} (dry run{hint})\n"));
+        output.answer(&data, || format!("{text} (dry run{hint})\n"))?;
+        return obstacle.or_else(|| hazard.map(|fact| require_yes(&fact, PRUNE))).map_or(Ok(()), Err);
     }
 
+    obstacle.map_or(Ok(()), Err)?;
+    if let Some(Change { key, .. }) = protected {
+        return Err(CommandError::Conflict(format!(
+            "{key:?} differs from the file, so nothing was changed; --dry-run lists such entries, and --overwrite replaces them"
+        )));
+    }
+    hazard.map_or(Ok(()), |fact| confirm(&fact, PRUNE, false))?;
+
     let revisions = write(client, &batches, output).await?;
+    file.record().await;
     data["revisions"] = json!(revisions);
     output.done(&data, || match revisions[..] {
         [revision] => format!("{text} (revision {revision})"),
@@ -97,67 +88,82 @@ pub(super) async fn run(client: &Client, args: ConfigImportArgs, output: Output)
     })
 }
 
-fn stored_entry(entry: ConfigEntry) -> Result<(ConfigKey, StoredEntry), Invalid> {
-    let value = ConfigValue::try_from((entry.value_type, entry.value.to_string()))?;
-    let content = Content { value, description: entry.description };
-    Ok((entry.key, StoredEntry { content, mod_revision: entry.mod_revision }))
-}
-
-/// Returns the file's entries, ordered by key, if all of them fit into the store.
-fn compare<'a>(mut puts: Vec<ConfigPut>, stored: &'a Stored, output: Output) -> Parsed<Vec<Change<'a>>> {
-    puts.sort_by(|a, b| a.key.cmp(&b.key));
-    if let Some(pair) = puts.windows(2).find(|pair| pair[0].key == pair[1].key) {
-        return Err(format!("{:?} appears twice", pair[0].key).into());
+/// Returns the entries under the keys that they are to have.
+fn read(
+    bytes: &[u8],
+    args: &ConfigImportArgs,
+    stored: &Stored,
+    output: Output,
+) -> Parsed<(Vec<Draft>, Digests)> {
+    let (mut drafts, mut digests) = formats::parse(bytes, args, stored)?;
+    if let Some((old, new)) = args.replace_prefix.as_ref().filter(|(old, new)| old != new) {
+        for Draft { key, .. } in drafts.iter_mut().filter(|draft| draft.key.as_str() != API_TOKENS) {
+            let rest = key.as_str().strip_prefix(old.as_str());
+            let rest = rest.ok_or_else(|| format!("{key:?} does not start with {}", old.as_str()))?;
+            *key = format!("{}{rest}", new.as_str()).parse()?;
+        }
+        // The export has not seen those keys.
+        digests = Digests::default();
     }
-    if puts.extract_if(.., |put| put.key.as_str() == API_TOKENS).count() > 0 {
+
+    if drafts.extract_if(.., |draft| draft.key.as_str() == API_TOKENS).count() > 0 {
         output.remark(&format!("{API_TOKENS} is left out, because it grants admin access"));
     }
-
-    let change = |ConfigPut { key, value, description, .. }| {
-        let before = stored.get(&key);
-        let description =
-            description.or_else(|| Some(before?.content.description.clone())).unwrap_or_default();
-        Change { key, before, after: Content { value, description } }
-    };
-    let changes: Vec<_> = puts.into_iter().map(change).collect();
-
-    let mut contents: BTreeMap<_, _> = stored.iter().map(|(key, entry)| (key, &entry.content)).collect();
-    contents.extend(changes.iter().map(|change| (&change.key, &change.after)));
-    let bytes = contents.iter().map(|(key, content)| key.as_str().len() + content.bytes()).sum();
-    for (total, max, unit) in
-        [(contents.len(), CONFIG_MAX_ENTRIES, "entries"), (bytes, CONFIG_MAX_BYTES, "bytes")]
-    {
-        if total as u64 > max {
-            return Err(format!("the configuration would have {total} {unit}; the limit is {max}").into());
-        }
-    }
-    Ok(changes)
+    Ok((drafts, digests))
 }
 
-/// Each batch fails if one of its entries has changed since it was listed.
-fn split(mut changes: Vec<Change<'_>>) -> Vec<ConfigBatch> {
-    // Entries that shrink make room for the others.
-    changes.sort_by_key(|change| {
-        change.before.is_none_or(|before| change.after.bytes() > before.content.bytes())
+fn objects(drafts: &[Draft], plan: &Plan<'_>) -> Vec<FileObject> {
+    let deleted = plan.changes.iter().filter(|change| change.after.is_none());
+    let deleted = deleted.map(|change| FileObject::absent(FileObject::CONFIG, change.key.as_str()));
+    drafts.iter().map(Draft::object).chain(deleted).collect()
+}
+
+/// Returns the fact to confirm. No file in git could bring a secret back, and a file without the prefix may be the wrong one.
+fn prune_hazard(prefix: &KeyPrefix, drafts: &[Draft], plan: &Plan<'_>) -> Option<String> {
+    let deleted = Vec::from_iter(plan.changes.iter().filter(|change| change.after.is_none()));
+    if !deleted.is_empty() && !drafts.iter().any(|draft| prefix.covers(draft.key.as_str())) {
+        return Some(format!("the file has no key {prefix}, and the store has {}", deleted.len()));
+    }
+
+    let secrets =
+        Vec::from_iter(deleted.iter().filter(|change| change.before.is_some_and(|it| it.is_secret)));
+    let names = lines(secrets.iter().map(|change| change.key.to_string()));
+    (!secrets.is_empty())
+        .then(|| format!("the file lacks these secrets:{names}\nno export that hides them can restore them"))
+}
+
+/// Returns the result as JSON and as text. Neither has a value.
+fn summary(plan: &Plan<'_>, args: &ConfigImportArgs) -> (Value, String) {
+    let sign = |change: &Change<'_>| match (change.before, &change.after) {
+        (None, _) => '+',
+        (_, None) => '-',
+        _ => '~',
+    };
+    let mut text = String::new();
+    let [added, replaced, deleted] = ['+', '~', '-'].map(|wanted| {
+        let mut keys = Vec::<&ConfigKey>::new();
+        for change in plan.changes.iter().filter(|change| sign(change) == wanted) {
+            let was_secret = change.before.is_some_and(|before| before.is_secret);
+            let mark = match change.after.as_ref().map_or(was_secret, |after| after.is_secret) {
+                true => " (secret)",
+                false if was_secret => " (no longer secret)",
+                false => "",
+            };
+            text += &format!("{wanted} {}{mark}\n", change.key);
+            keys.push(change.key);
+        }
+        keys
     });
 
-    let mut batches = Vec::new();
-    let mut put = Vec::new();
-    let mut batch_bytes = 0;
-    for Change { key, before, after } in changes {
-        let versions = before.map(|before| &before.content).into_iter().chain([&after]);
-        let bytes = ConfigBatch::write_bytes(&key, versions.map(|it| (&it.value, &it.description)));
-        if batch_bytes + bytes > CONFIG_BATCH_MAX_BYTES {
-            batches.push(std::mem::take(&mut put));
-            batch_bytes = 0;
-        }
-
-        batch_bytes += bytes;
-        let if_revision = Some(before.map_or(Revision(0), |before| before.mod_revision));
-        put.push(ConfigPut { key, value: after.value, description: Some(after.description), if_revision });
+    let unchanged = plan.unchanged;
+    let mut data =
+        json!({"dry_run": args.dry_run, "added": added, "replaced": replaced, "unchanged": unchanged});
+    text += &format!("{} added, {} replaced, ", added.len(), replaced.len());
+    if args.prune.is_some() {
+        data["deleted"] = json!(deleted);
+        text += &format!("{} deleted, ", deleted.len());
     }
-    batches.extend((!put.is_empty()).then_some(put));
-    batches.into_iter().map(|put| ConfigBatch { put, ..ConfigBatch::default() }).collect()
+    (data, text + &format!("{unchanged} unchanged"))
 }
 
 async fn write(
@@ -181,16 +187,4 @@ async fn write(
         revisions.push(result.revision);
     }
     Ok(revisions)
-}
-
-impl Content {
-    fn bytes(&self) -> usize {
-        self.value.json().len() + self.description.as_str().len()
-    }
-}
-
-impl Change<'_> {
-    fn is_unchanged(&self) -> bool {
-        self.before.is_some_and(|before| before.content == self.after)
-    }
 }

@@ -65,6 +65,7 @@ fn entry(namespace: &str, name: &str, format: &str, content: &[u8]) -> Parsed<Co
         key: format!("nacos/{namespace}/{name}").parse()?,
         value: ConfigValue::new(ValueType::Str, &text.into())?,
         description: Some(format!("Nacos type: {format}").parse()?),
+        secret: None,
         if_revision: None,
     })
 }

@@ -1,0 +1,239 @@
+//! Decides whether a file may replace an object.
+//!
+//! A file may change a part that is still as its export has seen it, or as a file has last written it. If neither is known,
+//! it may too. Parts count separately, so that a file which hides a password does not conflict with its rotation.
+
+use std::collections::{BTreeMap, HashMap};
+
+use hmac::{Hmac, Mac};
+use kenger_types::api::{FileObject, FileRequest, LaterChange, fingerprint};
+use sha2::Sha256;
+
+/// Fingerprints by the name of their part.
+pub(super) type Parts = BTreeMap<String, String>;
+
+/// Identifies an object in digests and records.
+pub(super) fn object_id(kind: &str, name: &str) -> String {
+    fingerprint(&format!("{kind}\n{name}"))
+}
+
+/// What the members know about the object of a file.
+pub(super) struct Known {
+    pub(super) id: String,
+    /// Has all parts.
+    pub(super) stored: Parts,
+    /// What files have last written.
+    pub(super) recorded: Parts,
+}
+
+/// Makes digests. Without the cluster's key, nobody can test guesses of a secret against one.
+pub(super) struct Signer<'a>(pub(super) &'a str);
+
+impl Signer<'_> {
+    /// Returns `CLUSTER-OBJECT-PART-PART…`, for the object as an export has listed it.
+    pub(super) fn digest(&self, known: &Known, listed: &FileObject) -> String {
+        let parts = known
+            .stored
+            .iter()
+            .map(|(part, stored)| self.part(known, part, listed.parts.get(part).unwrap_or(stored)));
+        Vec::from_iter([self.cluster(), known.id.clone()].into_iter().chain(parts)).join("-")
+    }
+
+    fn cluster(&self) -> String {
+        self.tag("")
+    }
+
+    /// Covers what a file has written, if that was overwritten. So if a command takes back the edit of an export, the
+    /// object does not match that export again.
+    fn part(&self, known: &Known, part: &str, content: &str) -> String {
+        let overwritten = known.recorded.get(part).filter(|recorded| *recorded != content);
+        let overwritten = overwritten.map_or("none", String::as_str);
+        self.tag(&[&known.id, part, content, overwritten].join("\n"))
+    }
+
+    #[expect(clippy::expect_used, reason = "HMAC accepts keys of any length")]
+    fn tag(&self, text: &str) -> String {
+        const DIGITS: usize = 8;
+
+        let mac = Hmac::<Sha256>::new_from_slice(self.0.as_bytes()).expect("any key is valid");
+        let mut tag = format!("{:x}", mac.chain_update(text).finalize().into_bytes());
+        tag.truncate(DIGITS);
+        tag
+    }
+}
+
+/// What a file knows about this cluster. The digests of another cluster say nothing.
+pub(super) struct Export<'a> {
+    signer: Signer<'a>,
+    /// The tags of the parts, by the id of their object.
+    tags: HashMap<&'a str, Vec<&'a str>>,
+    is_complete: bool,
+}
+
+impl<'a> Export<'a> {
+    pub(super) fn new(signer: Signer<'a>, request: &'a FileRequest) -> Self {
+        let prefix = signer.cluster() + "-";
+        let own = request.digests.iter().filter_map(|digest| digest.strip_prefix(&prefix)?.split_once('-'));
+        let tags: HashMap<_, _> = own.map(|(id, tags)| (id, tags.splitn(4, '-').collect())).collect();
+        Self { signer, is_complete: request.has_all_digests && !tags.is_empty(), tags }
+    }
+
+    /// Returns the change that the file would undo.
+    pub(super) fn conflict(&self, known: &Known, wanted: &FileObject) -> Option<LaterChange> {
+        let is_exported = self.tags.contains_key(known.id.as_str());
+        let may_replace = |part: &str, stored: &String| {
+            let recorded = known.recorded.get(part);
+            let is_unknown = recorded.is_none() && !is_exported && (!self.is_complete || stored.is_empty());
+            recorded == Some(stored) || self.has_seen(known, part) || is_unknown
+        };
+
+        let mut changed = known
+            .stored
+            .iter()
+            .filter(|(part, stored)| wanted.parts.get(*part).is_some_and(|it| it != *stored));
+        if changed.all(|(part, stored)| may_replace(part, stored)) {
+            return None;
+        }
+        Some(if known.stored.values().all(String::is_empty) {
+            LaterChange::Deleted
+        } else if is_exported || known.recorded.values().any(|recorded| !recorded.is_empty()) {
+            LaterChange::Changed
+        } else {
+            LaterChange::Added
+        })
+    }
+
+    /// Returns the record after the file was applied. A part that its digest covers needs none, and with one, an older file
+    /// could replace it.
+    pub(super) fn record(&self, known: &Known, wanted: &FileObject) -> Parts {
+        let written = known.stored.iter().filter(|(part, stored)| wanted.parts.get(*part) == Some(stored));
+        let mut recorded = known.recorded.clone();
+        recorded.extend(
+            written
+                .filter(|(part, _)| !self.has_seen(known, part))
+                .map(|(part, it)| (part.clone(), it.clone())),
+        );
+        recorded
+    }
+
+    fn has_seen(&self, known: &Known, part: &str) -> bool {
+        let tags = self.tags.get(known.id.as_str()).into_iter().flatten();
+        let mut exported = known.stored.iter().zip(tags);
+        exported.any(|((name, stored), tag)| name == part && self.signer.part(known, part, stored) == *tag)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One object with one part. The empty text stands for its absence.
+    struct Cluster {
+        key: &'static str,
+        known: Known,
+    }
+
+    fn object(content: &str) -> FileObject {
+        let mut object = FileObject::absent("route", "a");
+        object.parts = [("spec".to_owned(), content.to_owned())].into();
+        object
+    }
+
+    impl Cluster {
+        fn new(key: &'static str, content: &str) -> Self {
+            Self {
+                key,
+                known: Known {
+                    id: object_id("route", "a"),
+                    stored: object(content).parts,
+                    recorded: Parts::new(),
+                },
+            }
+        }
+
+        fn command(&mut self, content: &str) {
+            self.known.stored = object(content).parts;
+        }
+
+        fn export(&self) -> FileRequest {
+            let mut known =
+                Known { id: "other".to_owned(), stored: self.known.stored.clone(), recorded: Parts::new() };
+            if !known.stored["spec"].is_empty() {
+                known.id.clone_from(&self.known.id);
+                known.recorded.clone_from(&self.known.recorded);
+            }
+
+            let mut file = FileRequest::default();
+            file.digests.push(Signer(self.key).digest(&known, &object(&known.stored["spec"])));
+            file.has_all_digests = true;
+            file
+        }
+
+        fn apply(&mut self, file: &FileRequest, content: &str) -> Option<LaterChange> {
+            let export = Export::new(Signer(self.key), file);
+            let conflict = export.conflict(&self.known, &object(content));
+            if conflict.is_none() {
+                self.command(content);
+                self.known.recorded = export.record(&self.known, &object(content));
+            }
+            conflict
+        }
+    }
+
+    #[test]
+    fn any_sequence_of_edits_and_reverts_passes_in_each_cluster() {
+        let file = Cluster::new("key", "a").export();
+        for mut cluster in [Cluster::new("key", "a"), Cluster::new("other", ""), Cluster::new("other", "x")] {
+            for content in ["a", "b", "c", "b", "a", "", "a", "a", "b"] {
+                assert_eq!(cluster.apply(&file, content), None, "{content:?} in {}", cluster.key);
+            }
+        }
+    }
+
+    #[test]
+    fn a_command_stays_until_the_file_has_it() {
+        for (exported, command, change) in
+            [("a", "b", LaterChange::Changed), ("a", "", LaterChange::Deleted), ("", "b", LaterChange::Added)]
+        {
+            let mut cluster = Cluster::new("key", exported);
+            let old = cluster.export();
+            cluster.command(command);
+            assert_eq!(cluster.apply(&old, exported), Some(change));
+
+            let new = cluster.export();
+            assert_eq!(cluster.apply(&new, command), None);
+            assert_eq!(cluster.export(), new);
+            assert_eq!(cluster.apply(&new, "c"), None);
+        }
+    }
+
+    #[test]
+    fn applying_a_new_export_does_not_admit_an_old_one() {
+        let mut cluster = Cluster::new("key", "a");
+        let old = cluster.export();
+        cluster.command("b");
+        assert_eq!(cluster.apply(&cluster.export(), "b"), None);
+        assert_eq!(cluster.apply(&old, "a"), Some(LaterChange::Changed));
+    }
+
+    #[test]
+    fn an_edit_that_a_command_has_taken_back_needs_a_new_export() {
+        let mut cluster = Cluster::new("key", "a");
+        let file = cluster.export();
+        assert_eq!(cluster.apply(&file, "b"), None);
+        cluster.command("a");
+        assert_eq!(cluster.apply(&file, "b"), Some(LaterChange::Changed));
+        assert_eq!(cluster.apply(&cluster.export(), "b"), None);
+    }
+
+    #[test]
+    fn a_file_without_digests_is_checked_from_its_second_use() {
+        let file = FileRequest::default();
+        let mut cluster = Cluster::new("key", "a");
+        assert_eq!(cluster.apply(&file, "b"), None);
+        cluster.command("c");
+        assert_eq!(cluster.apply(&file, "b"), Some(LaterChange::Changed));
+        assert_eq!(cluster.apply(&file, "c"), None);
+        assert_eq!(cluster.apply(&file, "d"), None);
+    }
+}
