@@ -51,6 +51,7 @@ async fn a_gap_below_a_restriction_needs_yes_in_either_order() {
     let cluster = Cluster::start(1).await;
     run_all(&cluster, &["route set a.test web", "route set a.test/api api"]).await;
     run_all(&cluster, &["route set *.d.test/admin d --password-file USERS"]).await;
+    run_all(&cluster, &["route set x.e.test e1", "route set inner@f.test f1"]).await;
     run_all(&cluster, &["route set b.test b --password-file USERS", "route set *.c.test c --allow-from ::1"])
         .await;
 
@@ -60,6 +61,11 @@ async fn a_gap_below_a_restriction_needs_yes_in_either_order() {
         ("route set b.test/hook b-api --allow-from ::1", "b.test/hook would be served without a password"),
         ("route set y.d.test d --password-file off", "y.d.test/admin would be served without a password"),
         ("route set x.c.test c", "x.c.test would be served without an allow list"),
+        (
+            "route set *.e.test/admin e2 --password-file USERS",
+            "x.e.test/admin would be served without a password",
+        ),
+        ("route set inner@* f2 --allow-from ::1", "inner@f.test would be served without an allow list"),
     ] {
         assert_needs_yes(&cluster, line, "", loss).await;
     }

@@ -23,6 +23,7 @@ pub(super) fn related_routes(state: &State, effects: &[&ResourceEffect]) -> Rout
     let changed: BTreeSet<_> = effects.iter().map(|effect| site(effect.record())).collect();
     let mut pending = Vec::from_iter(sites.keys().copied().filter(|site| site.contains('*')));
     pending.extend(changed.iter().copied());
+    pending.extend(below_guarded_wildcards(&sites, effects));
     if effects.iter().any(|effect| may_create_way(effect)) {
         pending.extend(second_ways(&sites, &changed));
     }
@@ -37,6 +38,17 @@ pub(super) fn related_routes(state: &State, effects: &[&ResourceEffect]) -> Rout
         }
     }
     routes
+}
+
+/// Returns the sites that take requests from a wildcard whose guard is written.
+fn below_guarded_wildcards<'a>(sites: &Sites<'a>, effects: &[&ResourceEffect]) -> Vec<&'a str> {
+    let guards =
+        effects.iter().filter_map(|effect| effect.after()).filter(|it| Route::may_be_guard(&it.spec));
+    let wildcards: BTreeSet<_> = guards.filter_map(|guard| site(guard).split_once('*')).collect();
+    let is_below = |site: &&str| {
+        wildcards.iter().any(|(group, domain)| site.starts_with(group) && site.ends_with(domain))
+    };
+    sites.keys().copied().filter(is_below).collect()
 }
 
 /// Returns false if a route still has the same target and the same kinds of guards.

@@ -1,7 +1,7 @@
 //! Finds the paths that a change of routes opens. Routes inherit nothing, so a longer path or a more specific host takes
 //! requests from a restricted route without its restrictions.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::iter;
 
 use schemars::JsonSchema;
@@ -41,21 +41,28 @@ impl Restrictions {
 /// Returns the hosts and paths that are forwarded by an open route `after` a change, although a closed route matches them, or
 /// did `before`. One that was open already counts only if it escapes a further closed route.
 pub fn opened_paths(before: &Routes, after: &Routes, is_closed: fn(&Route) -> bool) -> Vec<RouteKey> {
-    let keys = || before.keys().chain(after.keys());
-    let changed: BTreeSet<_> = keys()
-        .filter(|key| before.get(key) != after.get(key))
-        .map(|key| (&key.group, suffix(&key.host)))
-        .collect();
-    let mut hosts: BTreeSet<_> = keys().map(|key| (&key.group, &key.host)).collect();
-    hosts.retain(|(group, host)| suffixes(host).any(|suffix| changed.contains(&(group, suffix))));
-
+    let mut hosts: BTreeSet<_> =
+        before.keys().chain(after.keys()).map(|key| (&key.group, &key.host)).collect();
     let before = Index::new(before, is_closed);
     let after = Index::new(after, is_closed);
+
+    let patterns = before.0.keys().chain(after.0.keys());
+    let changed: HashSet<_> = patterns.filter(|it| before.0.get(it) != after.0.get(it)).copied().collect();
+    hosts.retain(|(group, host)| suffixes(host).any(|suffix| changed.contains(&(group, suffix))));
+    let reclaimed = below_new_claims(&before, &after);
+
     let mut opened = Vec::new();
     for (group, host) in hosts {
         let before = before.of_host(group, host);
         let after = after.of_host(group, host);
-        let paths = before.boundaries().chain(after.boundaries()).map(|key| (&key.path, key.exact));
+        // A host that serves as before can only get new claims. So a wildcard's other paths cost nothing for each of its hosts.
+        let boundaries: Vec<_> = if changed.contains(&(group, suffix(host))) {
+            before.boundaries().chain(after.boundaries()).collect()
+        } else {
+            let overridden = suffixes(host).filter_map(|suffix| reclaimed.get(&(group, suffix)));
+            after.serving().chain(overridden.flatten().copied()).collect()
+        };
+        let paths = boundaries.iter().map(|key| (&key.path, key.exact));
 
         for (path, exact) in BTreeSet::from_iter(paths) {
             let place = RouteKey { group: group.clone(), host: host.clone(), path: path.clone(), exact };
@@ -70,18 +77,35 @@ pub fn opened_paths(before: &Routes, after: &Routes, is_closed: fn(&Route) -> bo
     opened
 }
 
+/// Returns the closed routes of each host pattern whose path is matched by a newly closed route of any pattern.
+fn below_new_claims<'a>(before: &Index<'a>, after: &Index<'a>) -> HashMap<Pattern<'a>, Vec<&'a RouteKey>> {
+    let earlier: HashSet<_> = before.closed().collect();
+    let new = after.closed().filter(|key| !earlier.contains(key));
+    let new_paths: HashSet<_> = new.map(|key| (key.path.as_str(), key.exact)).collect();
+
+    let mut below = HashMap::<_, Vec<_>>::new();
+    for key in
+        before.closed().chain(after.closed()).filter(|key| prefixes(key).any(|it| new_paths.contains(&it)))
+    {
+        below.entry((&key.group, suffix(&key.host))).or_default().push(key);
+    }
+    below
+}
+
+/// A group, and the [`suffix`] of a host.
+type Pattern<'a> = (&'a GroupName, &'a str);
+
 /// The routes of one host pattern, by path and exactness.
 type Paths<'a> = HashMap<(&'a str, bool), Entry<'a>>;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 struct Entry<'a> {
     key: &'a RouteKey,
     is_closed: bool,
     forwards: bool,
 }
 
-/// Routes by their group and the [`suffix`] of their host.
-struct Index<'a>(HashMap<(&'a GroupName, &'a str), Paths<'a>>);
+struct Index<'a>(HashMap<Pattern<'a>, Paths<'a>>);
 
 impl<'a> Index<'a> {
     fn new(routes: &'a Routes, is_closed: fn(&Route) -> bool) -> Self {
@@ -96,6 +120,10 @@ impl<'a> Index<'a> {
         Self(hosts)
     }
 
+    fn closed(&self) -> impl Iterator<Item = &'a RouteKey> {
+        self.0.values().flat_map(HashMap::values).filter(|entry| entry.is_closed).map(|entry| entry.key)
+    }
+
     fn of_host(&'a self, group: &'a GroupName, host: &'a HostPattern) -> Matching<'a> {
         Matching(suffixes(host).filter_map(|suffix| self.0.get(&(group, suffix))).collect())
     }
@@ -107,10 +135,13 @@ struct Matching<'a>(Vec<&'a Paths<'a>>);
 impl<'a> Matching<'a> {
     /// Returns the routes at whose paths [`Self::is_open`] or [`Self::claims`] can change.
     fn boundaries(&self) -> impl Iterator<Item = &'a RouteKey> {
-        let serving = self.0.iter().take(1).flat_map(|paths| paths.values());
         let overridden =
             self.0.iter().skip(1).flat_map(|paths| paths.values()).filter(|entry| entry.is_closed);
-        serving.chain(overridden).map(|entry| entry.key)
+        self.serving().chain(overridden.map(|entry| entry.key))
+    }
+
+    fn serving(&self) -> impl Iterator<Item = &'a RouteKey> {
+        self.0.iter().take(1).flat_map(|paths| paths.values()).map(|entry| entry.key)
     }
 
     fn is_open(&self, place: &RouteKey) -> bool {
@@ -203,6 +234,29 @@ mod tests {
             ("*.a.test! x.a.test!", "*.a.test! x.a.test", "x.a.test"),
         ] {
             assert_eq!(opened(before, after), expected, "{before} -> {after}");
+        }
+    }
+
+    #[test]
+    fn a_host_has_the_same_gaps_whether_or_not_it_is_part_of_the_change() {
+        const WILDCARDS: [&str; 5] = ["*", "*/a", "*/a/b", "*.test/a", "*.test=/a/b"];
+        // The digits of the number say which routes are absent, open or closed.
+        let wildcards = |number: u32| -> String {
+            let route = |(name, place)| match number / 3_u32.pow(place) % 3 {
+                0 => String::new(),
+                1 => format!("{name} "),
+                _ => format!("{name}! "),
+            };
+            WILDCARDS.into_iter().zip(0..).map(route).collect()
+        };
+
+        for number in (0..243 * 243).step_by(59) {
+            let [before, after] = [number / 243, number % 243].map(|it| wildcards(it) + "x.test x.test/a/c!");
+            assert_eq!(
+                opened(&before, &after),
+                opened(&before, &format!("{after} x.test/other>")),
+                "{before} -> {after}"
+            );
         }
     }
 
