@@ -211,7 +211,8 @@ impl Shared {
     }
 
     async fn share_ledger(&self, ns: &NamespaceName) {
-        let ledger = self.ledgers.lock().get(ns).filter(|ledger| !ledger.is_empty()).cloned();
+        let ledger =
+            self.ledgers.lock().get(ns).filter(|ledger| !ledger.is_empty()).map(CallLedger::for_followers);
         if let Some(ledger) = ledger {
             self.broadcast(&Message::Ledger(ns.clone(), ledger)).await;
         }

@@ -1,5 +1,6 @@
 //! Sums the reports of a rollout's direct callers into one report, like that of a gateway. Reads no clock.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use kenger_types::calls::{CallGroup, CallReport, Method};
@@ -24,6 +25,8 @@ const PROCESSES_MAX: usize = 20_000;
 const SILENT_SECONDS: u32 = 8;
 /// A process is remembered for this long after its last report, so that a retry counts once.
 const REMEMBERED_SECONDS: u32 = 30;
+/// Maximum number of processes and of their groups of calls in a [copy](CallLedger::for_followers), which then has up to 70 kB of them.
+const COPIED_ITEMS_MAX: usize = 512;
 
 /// A caller avoids a node for ten seconds after a failed connection. So the canary still has a dead node until none has failed for
 /// this long.
@@ -49,6 +52,9 @@ pub struct CallLedger {
     /// The rollout has been blocked because of direct callers ever since this ledger began.
     #[serde(default)]
     is_inherited: bool,
+    /// The number of processes that this copy lacks.
+    #[serde(default)]
+    omitted_processes: usize,
 }
 
 /// Many programs register before they listen, and no health check keeps callers away meanwhile. So while the canary has a new node,
@@ -91,6 +97,32 @@ impl CallLedger {
             processes: BTreeMap::new(),
             startup: Startup::default(),
             is_inherited: true,
+            omitted_processes: 0,
+        }
+    }
+
+    /// Returns a copy of bounded size. A process that it lacks tells a new leader its calls in flight within seconds, unless it is
+    /// killed first. So those come first that may have been killed: with a hanging call, and silent for the longest time.
+    #[must_use]
+    pub fn for_followers(&self) -> Self {
+        let hanging = CallGroup::latency_of(HANGING);
+        let mut processes = Vec::from_iter(&self.processes);
+        processes.sort_by_cached_key(|(_, process)| {
+            Reverse(process.in_flight.iter().any(|group| group.latency >= hanging).then_some(process.silence))
+        });
+
+        let mut items = 0;
+        let fitting = processes.into_iter().take_while(|(_, process)| {
+            items += 1 + process.in_flight.len();
+            items <= COPIED_ITEMS_MAX
+        });
+        let processes: BTreeMap<_, _> = fitting.map(|(id, process)| (*id, process.clone())).collect();
+        Self {
+            omitted_processes: self.processes.len() - processes.len(),
+            processes,
+            ended: self.ended.clone(),
+            startup: self.startup.clone(),
+            ..*self
         }
     }
 
@@ -121,7 +153,7 @@ impl CallLedger {
 
     /// Includes those that have just ended.
     pub fn reporting_processes(&self) -> usize {
-        self.processes.len()
+        self.processes.len() + self.omitted_processes
     }
 
     /// Ignores a report that is repeated, overtaken, or about another rollout.
@@ -152,6 +184,7 @@ impl CallLedger {
     pub fn look(&mut self, rollout: &Rollout, canary: &[OnlineNode], reports: &mut StepReports) {
         let is_same_step = std::mem::replace(&mut self.step, rollout.step) == rollout.step;
         self.seconds = if is_same_step { self.seconds.saturating_add(1) } else { 1 };
+        self.omitted_processes = 0;
         self.age_processes();
         self.startup.look(rollout, canary).iter().for_each(|group| self.ended.add(group));
 

@@ -397,6 +397,32 @@ fn a_report_counts_once_and_only_a_hanging_call_outlasts_its_process() {
 }
 
 #[test]
+fn the_copy_of_a_large_ledger_is_small_and_keeps_its_sums_and_a_hanging_call() {
+    use kenger_types::outcome::Counter::Ended;
+
+    let world = world(0, 1, Service::Fast, Defect::None, 0);
+    let mut ledger = CallLedger::new(&world.rollout);
+    for process in 0..1_000 {
+        let mut report = hanging_report(&world, 1, if process == 900 { 5 } else { 0 });
+        report.process = ProcessId(process);
+        let in_flight = *report.calls.iter().find(|group| group.outcome.is_none()).unwrap();
+        report.calls.extend([CallGroup { latency: 0, ..in_flight }; 250]);
+        ledger.record(&world.rollout, &report);
+    }
+
+    let json = serde_json::to_vec(&ledger.for_followers()).unwrap();
+    assert!(json.len() < 70_000, "{} bytes", json.len());
+    let mut copy: CallLedger = serde_json::from_slice(&json).unwrap();
+    assert_eq!(copy.reporting_processes(), 1_000);
+
+    let mut reports = StepReports::default();
+    (0..60).for_each(|_| copy.look(&world.rollout, &[], &mut reports));
+    let canary = reports.calls.unwrap().cohorts.remove(0).canary;
+    assert_eq!([Outcome::Success, Outcome::Abandoned].map(|it| canary.get(Ended(it))), [1_000, 1]);
+    assert_eq!(copy.reporting_processes(), 0);
+}
+
+#[test]
 fn checks_alone_finish_no_rollout_with_unreported_calls() {
     let start = |rate| {
         let mut world = workload::World::new(rate, Clients::Random, Service::Fast, Defect::None, 1);
