@@ -33,6 +33,6 @@ pub use record::{AddressClaim, ConfigRecord, NamespaceRecord, NodeRecord};
 pub use resource::{ResourceEffect, ResourceRecord, ResourceWrite, Typed};
 pub use schema::Schema;
 pub use state::{
-    DELETED_NAMESPACE_KEPT_MS, DELETED_NAMESPACES_MAX, DEPARTED_KEPT_MS, DEPARTED_MAX_METADATA_BYTES,
-    DEPARTED_MAX_NODES, KnownNodes, REPLACED_CLUSTERS_MAX, State,
+    ConfigVersion, DELETED_NAMESPACE_KEPT_MS, DELETED_NAMESPACES_MAX, DEPARTED_KEPT_MS,
+    DEPARTED_MAX_METADATA_BYTES, DEPARTED_MAX_NODES, KnownNodes, REPLACED_CLUSTERS_MAX, State,
 };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kenger_cluster::state::{ConfigRecord, NamespaceRecord, NodeRecord, State};
+use kenger_cluster::state::{ConfigRecord, ConfigVersion, NamespaceRecord, NodeRecord, State};
 use kenger_types::api::NodeAddress;
 use kenger_types::policy::Policy;
 use kenger_types::resource::ResourceKey;
@@ -99,6 +99,10 @@ impl View {
             }
             _ => Ok(self.state.config_entry(key.as_str()).map(Arc::as_ref)),
         }
+    }
+
+    pub fn config_version(&self) -> ConfigVersion {
+        self.state.config_version()
     }
 
     /// Returns the readable entries whose key starts with `prefix`, ordered by key.

@@ -28,6 +28,7 @@ use kenger_types::{
 };
 
 pub(crate) use self::config::ConfigStore;
+pub use self::config::ConfigVersion;
 use self::deleted_namespaces::DeletedNamespaces;
 use self::departed::DepartedNodes;
 use self::keys::{AddressHash, NamespaceEdge};
@@ -335,6 +336,11 @@ impl State {
     /// Returns the number of configuration entries and their size, in O(1).
     pub fn config_usage(&self) -> (u64, u64) {
         (self.config.len(), self.config.bytes())
+    }
+
+    /// Changes with each change of the configuration. For caches.
+    pub fn config_version(&self) -> ConfigVersion {
+        self.config.version()
     }
 
     /// Returns the configuration entry with this key.
