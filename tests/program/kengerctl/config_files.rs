@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, encodings};
+use crate::support::{Cluster, TOKEN, encodings};
 
 fn file(cluster: &Cluster, content: impl AsRef<[u8]>) -> String {
     let path = cluster.directory().join("input");
@@ -161,4 +161,28 @@ async fn an_import_is_one_batch_if_it_fits_and_otherwise_says_so() {
         remarks.starts_with("the changes need 2 batches") && remarks.contains("batch 2 of 2"),
         "{remarks}"
     );
+}
+
+#[tokio::test]
+async fn the_manual_s_cron_job_runs_on_one_machine() {
+    let cluster = Cluster::start(1).await;
+    let manual = include_str!("../../../docs/configuration.md");
+    let script = manual.split("```").find_map(|block| block.strip_prefix("sh\n#!/bin/sh")).unwrap();
+    let script = script
+        .replace("kengerctl", env!("CARGO_BIN_EXE_kengerctl"))
+        .replace("/srv/shop/report", "echo report");
+    // Midnight must not come between the machines.
+    let script = script.replace("date -u +%F", "echo today");
+
+    let machines = [(); 3].map(|()| {
+        let mut command = tokio::process::Command::new("sh");
+        command
+            .args(["-c", &script])
+            .env("KENGER_ENDPOINTS", cluster.api_address(1))
+            .env("KENGER_TOKEN", TOKEN);
+        command.output()
+    });
+    let outputs = futures_util::future::try_join_all(machines).await.unwrap();
+    assert!(outputs.iter().all(|output| output.status.success() && output.stderr.is_empty()), "{outputs:?}");
+    assert_eq!(outputs.iter().filter(|output| output.stdout == b"report\n").count(), 1, "{outputs:?}");
 }
