@@ -5,6 +5,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
@@ -200,15 +201,25 @@ async fn a_last_key_that_was_deleted_meanwhile_leaves_the_file_but_an_unknown_on
     let path = cluster.directory().join("shop.json");
     let line = format!("shop. --output shop.json --token {}", created["token"].as_str().unwrap());
 
-    let with_unknown = r#"{"shop.password": "old", "shop.user": "ann"}"#;
-    fs::write(&path, with_unknown).unwrap();
-    let log = cluster.directory().join("log");
-    let mut watcher = watch(&cluster, &line, "true").stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
-    eventually("it says why", async || fs::read_to_string(&log).unwrap().contains("the file stays")).await;
-    watcher.kill().await.unwrap();
-    assert_eq!(fs::read_to_string(&path).unwrap(), with_unknown);
+    let write = |content: &str, age: u64| {
+        fs::write(&path, content).unwrap();
+        fs::File::open(&path).unwrap().set_modified(SystemTime::now() - Duration::from_secs(age)).unwrap();
+    };
+    let only_deleted = r#"{"shop.password": "old"}"#;
 
-    fs::write(&path, r#"{"shop.password": "old"}"#).unwrap();
+    // The second file is newer than the deletion, as after a restore.
+    for (content, age) in [(r#"{"shop.password": "old", "shop.user": "ann"}"#, 3_600), (only_deleted, 0)] {
+        write(content, age);
+        let log = cluster.directory().join("log");
+        let mut watcher =
+            watch(&cluster, &line, "true").stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
+        eventually("it says why", async || fs::read_to_string(&log).unwrap().contains("the file stays"))
+            .await;
+        watcher.kill().await.unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), content);
+    }
+
+    write(only_deleted, 3_600);
     let _watcher = watch(&cluster, &line, "true").spawn().unwrap();
     until_file_has(&path, &json!({})).await;
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::receiver::Receiver;
 use super::{cluster, restart};
-use crate::support::{Cluster, TOKEN, eventually, kenger};
+use crate::support::{Cluster, EXIT_USAGE, TOKEN, eventually, kenger};
 
 const SECRET: &str = "geheim";
 
@@ -52,6 +52,7 @@ const READS: &[&str] = &[
     "history",
     "history --key shop.gone",
     "watch --since FIRST --count 6",
+    "config watch shop.key --since FIRST --count 3 --hide-secrets",
 ];
 
 /// Each line must fail.
@@ -63,6 +64,7 @@ const MISTAKES: &[&str] = &[
     "config import DIRECTORY/env",
     "config import DIRECTORY/routes",
     "apply DIRECTORY/env",
+    "apply DIRECTORY/mistyped",
 ];
 
 const ACTIONS: &[&str] = &[
@@ -100,7 +102,10 @@ fn write_files(cluster: &Cluster) {
     let routes = "[route.'b.test']\nnamespace = 'web'\nrequest_headers.set.X-Key = 'geheim9'\n\
                   [route.'a.test']\nnamespace = 'web'\nrequest_headers.set.X-Key = 'geheim0'\npasswords.ann = ['hidden']";
     let users = "ann:$apr1$geheim00$ICk78Oymn9HGbpOvTiPuG1";
-    for (name, content) in [("env", "PASSWORD=geheim"), ("users", users), ("routes", routes)] {
+    let mistyped = "[route.'c.test']\nnamespace = 'web'\nrequest_headers = ['X-Key: geheim']";
+    for (name, content) in
+        [("env", "PASSWORD=geheim"), ("mistyped", mistyped), ("users", users), ("routes", routes)]
+    {
         fs::write(cluster.directory().join(name), content).unwrap();
     }
 }
@@ -150,7 +155,9 @@ async fn no_command_page_log_or_webhook_has_a_planted_secret() {
     for line in MISTAKES {
         assert_ne!(ctl(&cluster, line, "table").await, 0, "{line}");
     }
-    assert_eq!(ctl(&cluster, "config watch shop.key --since FIRST --count 3", "table").await, 0);
+    for (format, expected) in [("table", 0), ("json", EXIT_USAGE)] {
+        assert_eq!(ctl(&cluster, "config watch shop.key --since FIRST --count 3", format).await, expected);
+    }
 
     let history = cluster.json("history").await;
     let undoable = history.as_array().unwrap().iter().filter(|entry| entry["undoable"] == true);

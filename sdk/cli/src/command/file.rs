@@ -128,7 +128,7 @@ impl File<'_> {
         if !conflicts.is_empty() && !force.force_conflicts {
             problems.push(format!(
                 "{name} would undo later changes, so nothing was changed:{undone}\n\
-                 export again and repeat your edits, or add --force-conflicts to undo these changes"
+                 if these changes are to stay, export again and repeat your edits; if the file is right, add --force-conflicts"
             ));
         }
         if !self.missing.is_empty() {

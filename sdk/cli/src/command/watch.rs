@@ -8,7 +8,7 @@ use kenger_types::feed::{Change, ChangeEvent, NodeCause, SnapshotEvent};
 use kenger_types::token::ReadablePrefixes;
 use kenger_types::{ErrorCode, NamespaceName, Revision, secret};
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::args::WatchArgs;
 use crate::error::CommandError;
@@ -20,6 +20,39 @@ use crate::output::{Output, count};
 pub(super) enum Update {
     Snapshot(SnapshotEvent),
     Change(ChangeEvent),
+}
+
+impl Update {
+    /// Returns the line of the JSON output, if that is the format. As a list does, it needs a choice about secret entries.
+    fn json(&self, is_config: bool, output: Output) -> Result<Value, CommandError> {
+        if !output.is_json() {
+            return Ok(Value::Null);
+        }
+        if !is_config {
+            return Ok(output.conceal(secret::of_splits, self));
+        }
+
+        let mut data = json!(self);
+        let entries: Vec<_> = match self {
+            Self::Snapshot(snapshot) => snapshot
+                .config
+                .iter()
+                .enumerate()
+                .map(|(index, it)| (format!("/config/{index}"), it))
+                .collect(),
+            Self::Change(event) => (event.config.iter().enumerate())
+                .filter_map(|(index, change)| match change {
+                    ConfigChange::ConfigPut { entry } => Some((format!("/config/{index}/entry"), entry)),
+                    ConfigChange::ConfigDeleted { .. } => None,
+                })
+                .collect(),
+        };
+        for (pointer, entry) in entries.into_iter().filter(|(_, entry)| entry.secret) {
+            output.require_choice(Some(format!("{:?}", entry.key)))?;
+            data.pointer_mut(&pointer).into_iter().for_each(|item| *item = output.conceal_entry(entry));
+        }
+        Ok(data)
+    }
 }
 
 /// A watch that tells the user about its connection.
@@ -126,12 +159,10 @@ pub(super) async fn follow(
     let mut changes_left = revisions.unwrap_or(u64::MAX);
     while changes_left > 0 {
         let update = feed.next().await?;
-        // The JSON of the configuration is for programs, and has all values.
-        let data = || if is_config { json!(update) } else { output.conceal(secret::of_splits, &update) };
         match &update {
             Update::Snapshot(snapshot) => {
                 if output.is_json() {
-                    output.line(&data(), String::new)?;
+                    output.line(&update.json(is_config, output)?, String::new)?;
                 } else if is_config {
                     let entries = snapshot.config.len();
                     output.remark(&format!(
@@ -151,7 +182,7 @@ pub(super) async fn follow(
                 }
             }
             Update::Change(event) => {
-                output.line(&data(), || lines(event, output).join("\n"))?;
+                output.line(&update.json(is_config, output)?, || lines(event, output).join("\n"))?;
                 changes_left -= 1;
             }
         }

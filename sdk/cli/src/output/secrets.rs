@@ -33,7 +33,7 @@ impl Output {
     pub(crate) fn require_choice(self, first: Option<String>) -> Result<(), CommandError> {
         match first.filter(|_| self.secrets == Secrets::Unsaid) {
             Some(first) => Err(CommandError::Usage(format!(
-                "there are secrets, such as {first}; add --hide-secrets for a file that others may read, or --show-secrets for a backup"
+                "there are secrets, such as {first}; add --hide-secrets if others may read the output, or --show-secrets for a backup or a program"
             ))),
             None => Ok(()),
         }

@@ -40,7 +40,7 @@ impl Spec {
     /// # Errors
     /// It does not fit the type. The message begins with the path of the field.
     pub fn decode<K: Kind>(&self) -> Result<K, Invalid> {
-        K::parse_spec(&self.value()).map_err(|error| Invalid(error.to_string()))
+        K::parse_spec(&self.value()).map_err(|error| without_secret(error.to_string()))
     }
 
     /// As [`Spec::decode`], but ignores fields that a later release has added. Writing the result back would lose them.
@@ -101,6 +101,18 @@ impl Default for Spec {
     fn default() -> Self {
         Self("{}".into())
     }
+}
+
+/// serde quotes a string that has the wrong type, such as a header with its value.
+fn without_secret(message: String) -> Invalid {
+    let is_secret = ["request_headers", "passwords"].iter().any(|field| message.starts_with(field));
+    let parts =
+        message.split_once(": invalid type: ").zip(message.rsplit_once(", expected ")).filter(|_| is_secret);
+    Invalid(
+        parts
+            .map(|((path, _), (_, expected))| format!("{path}: invalid type, expected {expected}"))
+            .unwrap_or(message),
+    )
 }
 
 fn remove_field(value: &mut Value, path: &Path) -> Option<Value> {

@@ -14,7 +14,7 @@ use kenger_types::resource::{
 use kenger_types::{ConfigKey, Invalid, Revision};
 use serde::{Deserialize, Serialize};
 
-use self::rule::{Export, Known, Parts, Signer, object_id};
+use self::rule::{Export, Known, Signer, Writes, object_id};
 use super::resource::check_size;
 use super::{At, Authorized, Consistency, Result, audit, current_state, read, role};
 use crate::access::{Caller, issued};
@@ -39,7 +39,7 @@ impl Kind for DigestKey {
 /// What files have last written to an object, whose id is the name of the record.
 #[derive(Serialize, Deserialize)]
 struct Record {
-    parts: Parts,
+    parts: Writes,
 }
 
 impl Kind for Record {
@@ -48,7 +48,7 @@ impl Kind for Record {
     const DESCRIPTOR: Descriptor = Descriptor::new(
         Scope::Cluster,
         Visibility::Internal,
-        Quota { count: 2 * RECORDS_MAX as u64, bytes: 16 << 20 },
+        Quota { count: 2 * RECORDS_MAX as u64, bytes: 32 << 20 },
     );
 }
 
@@ -114,7 +114,7 @@ pub(crate) async fn record(
     for Found { known, wanted, may_write } in
         request.objects.iter().filter_map(|it| look_up(&state, caller, it))
     {
-        let parts = export.record(&known, &wanted);
+        let parts = export.record(&known, &wanted, state.revision());
         if may_write && parts != known.recorded && ids.insert(known.id.clone()) {
             writes.push(ResourceWrite::put(&known.id, &Record { parts }));
         }

@@ -1,16 +1,28 @@
 //! Decides whether a file may replace an object.
 //!
-//! A file may change a part that is still as its export has seen it, or as a file has last written it. If neither is known,
+//! A file may change a part that is still as its export has seen it, or as a file has written it since. If neither is known,
 //! it may too. Parts count separately, so that a file which hides a password does not conflict with its rotation.
 
 use std::collections::{BTreeMap, HashMap};
 
 use hmac::{Hmac, Mac};
+use kenger_types::Revision;
 use kenger_types::api::{FileObject, FileRequest, LaterChange, fingerprint};
+use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 
 /// Fingerprints by the name of their part.
 pub(super) type Parts = BTreeMap<String, String>;
+
+/// What files have last written, by the name of the part.
+pub(super) type Writes = BTreeMap<String, Write>;
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Write {
+    fingerprint: String,
+    /// Tells two writes of the same content apart.
+    revision: Revision,
+}
 
 /// Identifies an object in digests and records.
 pub(super) fn object_id(kind: &str, name: &str) -> String {
@@ -22,8 +34,7 @@ pub(super) struct Known {
     pub(super) id: String,
     /// Has all parts.
     pub(super) stored: Parts,
-    /// What files have last written.
-    pub(super) recorded: Parts,
+    pub(super) recorded: Writes,
 }
 
 /// Makes digests. Without the cluster's key, nobody can test guesses of a secret against one.
@@ -43,12 +54,16 @@ impl Signer<'_> {
         self.tag("")
     }
 
-    /// Covers what a file has written, if that was overwritten. So if a command takes back the edit of an export, the
-    /// object does not match that export again.
+    /// Returns the tag of the content. If that has overwritten what a file wrote, a dot and the tag of that write follow. So a
+    /// command that returns to an earlier content does not make it match again, whether an export or a write had it.
     fn part(&self, known: &Known, part: &str, content: &str) -> String {
-        let overwritten = known.recorded.get(part).filter(|recorded| *recorded != content);
-        let overwritten = overwritten.map_or("none", String::as_str);
-        self.tag(&[&known.id, part, content, overwritten].join("\n"))
+        let overwritten = known.recorded.get(part).filter(|write| write.fingerprint != content);
+        self.tag(&[&known.id, part, content].join("\n"))
+            + &overwritten.map(|it| self.suffix(it)).unwrap_or_default()
+    }
+
+    fn suffix(&self, overwritten: &Write) -> String {
+        format!(".{}", self.tag(&overwritten.revision.to_string()))
     }
 
     #[expect(clippy::expect_used, reason = "HMAC accepts keys of any length")]
@@ -82,9 +97,10 @@ impl<'a> Export<'a> {
     pub(super) fn conflict(&self, known: &Known, wanted: &FileObject) -> Option<LaterChange> {
         let is_exported = self.tags.contains_key(known.id.as_str());
         let may_replace = |part: &str, stored: &String| {
-            let recorded = known.recorded.get(part);
-            let is_unknown = recorded.is_none() && !is_exported && (!self.is_complete || stored.is_empty());
-            recorded == Some(stored) || self.has_seen(known, part) || is_unknown
+            let is_unknown = !known.recorded.contains_key(part)
+                && !is_exported
+                && (!self.is_complete || stored.is_empty());
+            self.accounts_for(known, part) || is_unknown
         };
 
         let mut changed = known
@@ -96,7 +112,7 @@ impl<'a> Export<'a> {
         }
         Some(if known.stored.values().all(String::is_empty) {
             LaterChange::Deleted
-        } else if is_exported || known.recorded.values().any(|recorded| !recorded.is_empty()) {
+        } else if is_exported || known.recorded.values().any(|write| !write.fingerprint.is_empty()) {
             LaterChange::Changed
         } else {
             LaterChange::Added
@@ -105,21 +121,26 @@ impl<'a> Export<'a> {
 
     /// Returns the record after the file was applied. A part that its digest covers needs none, and with one, an older file
     /// could replace it.
-    pub(super) fn record(&self, known: &Known, wanted: &FileObject) -> Parts {
-        let written = known.stored.iter().filter(|(part, stored)| wanted.parts.get(*part) == Some(stored));
+    pub(super) fn record(&self, known: &Known, wanted: &FileObject, revision: Revision) -> Writes {
         let mut recorded = known.recorded.clone();
-        recorded.extend(
-            written
-                .filter(|(part, _)| !self.has_seen(known, part))
-                .map(|(part, it)| (part.clone(), it.clone())),
-        );
+        for (part, stored) in &known.stored {
+            if wanted.parts.get(part) == Some(stored) && !self.accounts_for(known, part) {
+                recorded.insert(part.clone(), Write { fingerprint: stored.clone(), revision });
+            }
+        }
         recorded
     }
 
-    fn has_seen(&self, known: &Known, part: &str) -> bool {
+    /// Returns whether a part is stored as the export has seen it, or as a file has written it since.
+    fn accounts_for(&self, known: &Known, part: &str) -> bool {
+        let Some(stored) = known.stored.get(part) else { return false };
         let tags = self.tags.get(known.id.as_str()).into_iter().flatten();
-        let mut exported = known.stored.iter().zip(tags);
-        exported.any(|((name, stored), tag)| name == part && self.signer.part(known, part, stored) == *tag)
+        let tag = known.stored.keys().zip(tags).find(|(name, _)| *name == part).map_or("", |(_, tag)| tag);
+
+        let is_later = |write: &Write| !tag.ends_with(&self.signer.suffix(write));
+        let is_written =
+            known.recorded.get(part).is_some_and(|write| write.fingerprint == *stored && is_later(write));
+        is_written || self.signer.part(known, part, stored) == tag
     }
 }
 
@@ -131,6 +152,7 @@ mod tests {
     struct Cluster {
         key: &'static str,
         known: Known,
+        revision: Revision,
     }
 
     fn object(content: &str) -> FileObject {
@@ -143,10 +165,11 @@ mod tests {
         fn new(key: &'static str, content: &str) -> Self {
             Self {
                 key,
+                revision: Revision(0),
                 known: Known {
                     id: object_id("route", "a"),
                     stored: object(content).parts,
-                    recorded: Parts::new(),
+                    recorded: Writes::new(),
                 },
             }
         }
@@ -157,7 +180,7 @@ mod tests {
 
         fn export(&self) -> FileRequest {
             let mut known =
-                Known { id: "other".to_owned(), stored: self.known.stored.clone(), recorded: Parts::new() };
+                Known { id: "other".to_owned(), stored: self.known.stored.clone(), recorded: Writes::new() };
             if !known.stored["spec"].is_empty() {
                 known.id.clone_from(&self.known.id);
                 known.recorded.clone_from(&self.known.recorded);
@@ -174,7 +197,8 @@ mod tests {
             let conflict = export.conflict(&self.known, &object(content));
             if conflict.is_none() {
                 self.command(content);
-                self.known.recorded = export.record(&self.known, &object(content));
+                self.revision = self.revision.next();
+                self.known.recorded = export.record(&self.known, &object(content), self.revision);
             }
             conflict
         }
@@ -224,6 +248,23 @@ mod tests {
         cluster.command("a");
         assert_eq!(cluster.apply(&file, "b"), Some(LaterChange::Changed));
         assert_eq!(cluster.apply(&cluster.export(), "b"), None);
+    }
+
+    #[test]
+    fn a_command_that_returns_to_what_an_earlier_file_wrote_stays() {
+        for earlier in ["a", ""] {
+            let mut cluster = Cluster::new("key", "x");
+            assert_eq!(cluster.apply(&FileRequest::default(), earlier), None);
+            cluster.command("b");
+            let file = cluster.export();
+            assert_eq!(cluster.apply(&file, "b"), None);
+
+            cluster.command(earlier);
+            assert!(cluster.apply(&file, "b").is_some());
+            for content in [earlier, "b", earlier, "b"] {
+                assert_eq!(cluster.apply(&file, content), None);
+            }
+        }
     }
 
     #[test]

@@ -100,8 +100,16 @@ fn not_found(key: &ConfigKey) -> CommandError {
 
 async fn set(client: &Client, args: ConfigSetArgs, output: Output) -> Result<(), CommandError> {
     let ConfigSetArgs { key, value, file, secret, value_type, description, condition } = args;
+    let is_stray = secret.is_some()
+        && value_type.is_none()
+        && value.as_deref().is_some_and(|it| parse::boolean(it).is_ok());
     let text = file.as_deref().map(read).transpose()?.or(value);
     let before = find(client, &key, false, output).await?;
+    // `--secret true` must not replace a password, which no screen would then show.
+    if is_stray && before.is_some() {
+        let message = "write --secret or --secret=false to change only the mark; to store this word as the value, add --type";
+        return Err(CommandError::Usage(message.to_owned()));
+    }
     let Some(text) = text else {
         before.ok_or_else(|| not_found(&key))?;
         let if_revision = condition.if_revision;

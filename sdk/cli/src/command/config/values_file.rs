@@ -6,12 +6,13 @@ use std::fs;
 use std::io::{self, BufReader, ErrorKind, Write};
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use kenger_atomic_file::AtomicFile;
 use kenger_sdk::{Client, HistoryQuery, WatchOptions};
+use kenger_types::audit::Since;
 use kenger_types::config::{API_TOKENS, ConfigChange};
-use kenger_types::{ConfigKey, Revision};
+use kenger_types::{ConfigKey, Revision, Timestamp};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 use tokio::process::Command;
@@ -84,13 +85,23 @@ async fn follow(
     }
 }
 
-/// Returns whether the file has keys, and the history shows that each was deleted.
+/// Returns whether the file has keys, and the history shows that each was deleted after the file was written. A restored history
+/// may end with an earlier deletion.
 async fn were_deleted(client: &Client, path: &Path) -> bool {
     let read =
         |file| serde_json::from_reader::<_, BTreeMap<ConfigKey, IgnoredAny>>(BufReader::new(file)).ok();
     let keys = fs::File::open(path).ok().and_then(read).unwrap_or_default();
+    let written = fs::metadata(path)
+        .and_then(|file| file.modified())
+        .ok()
+        .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let Some(written_ms) = written.and_then(|time| u64::try_from(time.as_millis()).ok()) else {
+        return false;
+    };
+
     for key in keys.keys() {
         let mut query = HistoryQuery::default();
+        query.since = Some(Since::Time(Timestamp::from_unix_ms(written_ms)));
         query.key = Some(key.clone());
         query.limit = Some(1);
         let Ok(page) = client.history(&query).await else { return false };
