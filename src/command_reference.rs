@@ -15,7 +15,7 @@ const INTRODUCTION: &str = "\
 `kenger` accepts those commands too, so `kenger cluster status` is the same as `kengerctl cluster status`.
 The same text is in `--help` and in the man pages. Durations, sizes and lists follow the common
 [value syntax](settings.md#value-syntax).
-[`kenger-release`](kenger-release.md) and [`kenger compose invite` and `retire`](compose-machines.md) have separate pages.";
+[`kenger-release`](kenger-release.md) and [`kenger compose invite` and `retire`](compose-files.md#several-machines) have separate pages.";
 
 /// A flag with a shorter description is repeated, because a link would be no shorter.
 const SHARED_WORDS_MIN: usize = 7;

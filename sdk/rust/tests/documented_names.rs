@@ -15,7 +15,7 @@ use kenger_sdk::{Client, Consistency, Error, KeepOptions, WatchEvent, WatchOptio
 
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
-/// `docs/client-failover.md` and `docs/audit-log.md`
+/// `docs/clients.md` and `docs/access.md`
 fn build(timeout: Duration) -> Result<Client, Box<dyn std::error::Error>> {
     let builder = Client::builder().endpoints(["http://127.0.0.1:5000"]).token("defaultToken");
     let client = builder.timeout(timeout).attempt_timeout(timeout).connect_timeout(timeout).build()?;
@@ -65,7 +65,7 @@ async fn resources(client: &Client, policy: &Policy, batch: &ResourceBatch) -> O
     Ok(())
 }
 
-/// `docs/tokens.md`
+/// `docs/access.md`
 async fn tokens(client: &Client, create: &TokenCreate, name: &TokenName) -> Outcome {
     client.create_token(create).await?;
     client.tokens(Consistency::Linearizable).await?;
@@ -82,7 +82,7 @@ fn reasons(
     [details.reason(rollout), diagnostics.problem(node), error.reason()]
 }
 
-/// `docs/client-failover.md`, `docs/configuration.md` and `docs/troubleshooting.md`
+/// `docs/clients.md`, `docs/configuration.md` and `docs/troubleshooting.md`
 fn is_documented(error: &Error) -> bool {
     matches!(error, Error::Unavailable { .. } | Error::OutcomeUnknown { .. } | Error::Untrusted { .. })
         || error.code() == Some(ErrorCode::PermissionDenied)

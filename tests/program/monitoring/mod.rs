@@ -125,7 +125,7 @@ fn each_alert_is_documented_and_has_a_firing_and_a_silent_case() {
             let case = format!("alertname: {name} exp_alerts: {expected}");
             assert!(cases.contains(&case), "{RULE_TESTS} lacks `{case}`");
         }
-        for page in ["docs/metrics.md", "docs/zh-CN/metrics.md"] {
+        for page in ["docs/monitoring.md", "docs/zh-CN/monitoring.md"] {
             assert!(read(page).contains(&format!("`{name}`")), "{page} lacks {name}");
         }
     }

@@ -5,7 +5,7 @@ pub(super) struct Budget {
     megabytes_max: f64,
 }
 
-/// About 10% above the size of the packaged program in `docs/benchmarks.md`. Build time grows with it, but is too noisy to check.
+/// About 10% above the size of the packaged program in `docs/development/performance.md`. Build time grows with it, but is too noisy to check.
 pub(super) const MACHINE_CODE: Budget = Budget { subject: "the program's machine code", megabytes_max: 42.0 };
 pub(super) const TARBALL: Budget = Budget { subject: "the tarball", megabytes_max: 15.0 };
 
