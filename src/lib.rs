@@ -64,8 +64,8 @@ Examples:
   kenger deploy shop --rollback
 
 Exit codes: 0 the version serves, or its rollout waits for other machines · 76 it did not start,
-or was rolled back · 75 its rollout continues, but is blocked or no longer watched · 64 invalid
-command line · 73 not possible now · 77 this machine was not invited for the namespace
+or was rolled back · 75 the deployment has paused, or its rollout is blocked or no longer watched ·
+64 invalid command line · 73 not possible now · 77 this machine was not invited for the namespace
 ";
 
 const INVITE_EXAMPLES: &str = "\
