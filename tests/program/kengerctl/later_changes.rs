@@ -206,6 +206,27 @@ async fn an_undone_edit_does_not_return_with_the_next_run() {
 }
 
 #[tokio::test]
+async fn an_export_after_a_deletion_may_use_the_name_again() {
+    let cluster = site().await;
+    for (source, apply, table, delete) in [
+        ("export --hide-secrets", APPLY, "[route.'c.test']\nnamespace = 'blog'", "route delete c.test"),
+        (
+            "config export --hide-secrets",
+            IMPORT,
+            "['shop.flag']\ntype = 'str'\nvalue = 'on'",
+            "config delete shop.flag",
+        ),
+    ] {
+        for _ in 0..2 {
+            let file = export(&cluster, source).await + table;
+            succeed(&cluster, apply, &file).await;
+            cluster.json(delete).await;
+            assert_eq!(run(&cluster, apply, &file).await.0, 73);
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_handwritten_file_is_checked_once_it_was_applied() {
     let cluster = site().await;
     let import = "config import FILE --prefix shop. --overwrite";

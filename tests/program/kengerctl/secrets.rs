@@ -19,13 +19,16 @@ async fn the_mark_stays_until_a_write_removes_it() {
     succeed(&cluster, "config import FILE --overwrite", "['a.key']\ntype = 'str'\nvalue = '4'").await;
     cluster.json("config delete a.key").await;
     cluster.json(&format!("undo {}", cluster.json("history").await[0]["revision"])).await;
-    for word in ["true", "false", "off"] {
-        assert_eq!(cluster.ctl(&format!("config set a.key --secret {word}")).await.0, EXIT_USAGE);
+    for word in ["--secret true", "--secret off", "--no-secret", "--public", "--secrets=no", "-s"] {
+        assert_eq!(cluster.ctl(&format!("config set a.key {word}")).await.0, EXIT_USAGE);
     }
     assert_eq!(secrets(&cluster).await, ["a.key"]);
     assert_eq!(export(&cluster, "config get a.key").await, "4\n");
 
     assert_eq!(cluster.json("config set a.key --secret=false").await["value"], "4");
+    for value in ["-5", "x", "-Xmx1g", "--verbose", "x", "--verbose --type str"] {
+        cluster.json(&format!("config set a.key {value}")).await;
+    }
     cluster.json("config batch b=1 c=2 --secret").await;
     assert_eq!(secrets(&cluster).await, ["b", "c"]);
     assert_eq!(cluster.ctl("config set missing --secret").await.0, 66);

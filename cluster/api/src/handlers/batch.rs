@@ -3,7 +3,8 @@
 use axum::http::request::Parts;
 use kenger_cluster::read_pool;
 use kenger_types::api::{
-    ConfigBatch, ConfigBatchResult, FileConflict, FileRequest, ResourceBatch, ResourceBatchResult,
+    ConfigBatch, ConfigBatchResult, FileConflict, FileDigests, FileRequest, ResourceBatch,
+    ResourceBatchResult,
 };
 use kenger_types::review::Change;
 use schemars::JsonSchema;
@@ -48,7 +49,7 @@ pub(crate) async fn file_digest(
     api: &Api,
     caller: &Authorized<role::Read>,
     Batch(request): Batch<FileRequest>,
-) -> Result<At<Vec<String>>> {
+) -> Result<At<Option<FileDigests>>> {
     leave_main_runtime(request.objects.len()).await;
     file::digest(api, caller, request).await
 }

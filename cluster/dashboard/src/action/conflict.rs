@@ -41,18 +41,13 @@ impl ConflictCheck {
     /// For an action that overwrites only the property with this `text`. Changes of other properties are no conflict.
     pub(super) fn of_part(fields: &Fields, current: Revision, text: String) -> Self {
         let current_digest = digest(&text);
-        Self::of_digest(fields, current, text, current_digest)
+        Self::of_digest(fields, current, text, &current_digest)
     }
 
     /// As [`Self::of_part`], for a property that changes with more than its `text`.
-    pub(super) fn of_digest(
-        fields: &Fields,
-        current: Revision,
-        text: String,
-        current_digest: String,
-    ) -> Self {
+    pub(super) fn of_digest(fields: &Fields, current: Revision, text: String, current_digest: &str) -> Self {
         let mut check = Self::new(fields, current);
-        let opened_digest = fields.get(OPENED_WITH).unwrap_or(&current_digest).clone();
+        let opened_digest = fields.get(OPENED_WITH).map_or(current_digest, String::as_str).to_owned();
         if opened_digest == current_digest {
             check.opened = current;
         }

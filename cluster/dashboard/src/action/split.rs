@@ -122,7 +122,7 @@ impl Scope<'_> {
         };
         let rules = namespace.split.iter().flat_map(|split| &split.rules);
         let digest = digest(&format!("{text}{:?}", Vec::from_iter(rules.map(|rule| &rule.value))));
-        ConflictCheck::of_digest(self.fields, namespace.mod_revision, text, digest)
+        ConflictCheck::of_digest(self.fields, namespace.mod_revision, text, &digest)
     }
 
     /// Returns the text of each version's field. A field stays when the nodes of its version leave.

@@ -4,6 +4,7 @@ use kenger_sdk::Client;
 use kenger_types::api::{FILE_MAX_OBJECTS, FileConflict, FileObject, FileRequest, LaterChange};
 use kenger_types::{ErrorCode, Invalid};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::args::ForceConflicts;
 use crate::error::CommandError;
@@ -15,80 +16,87 @@ pub(super) const EXPORT_TABLE: &str = "_export";
 const NAMED_MAX: usize = 100;
 
 /// The digests that a file has from its export.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Digests {
-    digests: Vec<String>,
-    is_complete: bool,
-}
-
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ExportTable {
+pub(super) struct Digests {
     digests: Vec<String>,
 }
 
 impl Digests {
-    /// Returns those of a JSON list, in which an item that was removed takes its digest along.
+    /// Returns those of a JSON list.
     pub(super) fn of_items(digests: impl IntoIterator<Item = Option<String>>) -> Self {
-        Self { digests: digests.into_iter().flatten().collect(), is_complete: false }
+        Self { digests: digests.into_iter().flatten().collect() }
     }
 
     /// Removes the [`EXPORT_TABLE`] from a TOML file.
     pub(super) fn take(file: &mut toml::Table) -> Result<Self, Invalid> {
         let Some(tables) = file.remove(EXPORT_TABLE) else { return Ok(Self::default()) };
-        let tables: Vec<ExportTable> = tables.try_into().map_err(|error: toml::de::Error| {
+        let tables: Vec<Self> = tables.try_into().map_err(|error: toml::de::Error| {
             Invalid(format!("[[{EXPORT_TABLE}]]: {}; put new lines above this table", error.message()))
         })?;
-        Ok(Self { digests: tables.into_iter().flat_map(|table| table.digests).collect(), is_complete: true })
+        Ok(Self { digests: tables.into_iter().flat_map(|table| table.digests).collect() })
+    }
+
+    /// Returns a digest for each object of an export, and then one for all others. Or none at all, with a warning.
+    pub(super) async fn fetch(
+        client: &Client,
+        objects: &[FileObject],
+        stale: bool,
+        output: Output,
+    ) -> Result<Self, CommandError> {
+        let mut digests = Vec::new();
+        let mut others = None;
+        for mut request in requests(objects, &Self::default()) {
+            request.stale = stale;
+            let Some(made) = unless_older(client.file_digests(&request).await)?.flatten() else {
+                output.remark(
+                    "warning: the member has made no digests, so applying this file may undo later changes",
+                );
+                return Ok(Self::default());
+            };
+            digests.extend(made.objects);
+            others.get_or_insert(made.others);
+        }
+        digests.extend(others);
+        Ok(Self { digests })
+    }
+
+    /// Gives each item of a JSON list its digest. That of the others is left out, because a removed item takes its own along.
+    pub(super) fn add_to(&self, items: &mut [Value]) {
+        items
+            .iter_mut()
+            .zip(&self.digests)
+            .for_each(|(item, digest)| item["digest"] = digest.as_str().into());
+    }
+
+    /// Returns the end of a TOML export.
+    pub(super) fn render(&self) -> Result<String, toml::ser::Error> {
+        if self.digests.is_empty() {
+            return Ok(String::new());
+        }
+        let table = toml::to_string_pretty(self)?;
+        Ok(format!(
+            "\n# By these digests, Kenger notices changes after this export. Leave them as they are.\n[[{EXPORT_TABLE}]]\n{table}"
+        ))
     }
 }
 
-/// Returns the end of a TOML export.
-pub(super) fn render(digests: &[String]) -> Result<String, toml::ser::Error> {
-    if digests.is_empty() {
-        return Ok(String::new());
-    }
-    let table = toml::to_string_pretty(&ExportTable { digests: digests.to_vec() })?;
-    Ok(format!(
-        "\n# By these digests, Kenger notices changes after this export. Leave them as they are.\n[[{EXPORT_TABLE}]]\n{table}"
-    ))
-}
-
-/// Returns a digest for each object of an export, or none at all.
-pub(super) async fn digests(
-    client: &Client,
-    objects: &[FileObject],
-    stale: bool,
-    output: Output,
-) -> Result<Vec<String>, CommandError> {
-    let mut digests = Vec::new();
-    for mut request in requests(objects, &Digests::default()) {
-        request.stale = stale;
-        digests.extend(unless_older(client.file_digests(&request).await)?.unwrap_or_default());
-    }
-
-    if digests.len() < objects.len() {
-        output
-            .remark("warning: the member has made no digests, so applying this file may undo later changes");
-        digests.clear();
-    }
-    Ok(digests)
-}
-
+/// Returns one request also for no objects.
 fn requests<'a>(objects: &'a [FileObject], digests: &'a Digests) -> impl Iterator<Item = FileRequest> + 'a {
-    objects.chunks(FILE_MAX_OBJECTS).map(|objects| {
+    objects.chunks(FILE_MAX_OBJECTS).chain(objects.is_empty().then_some(objects)).map(|objects| {
         let mut request = FileRequest::default();
         request.objects = objects.to_vec();
         request.digests.clone_from(&digests.digests);
-        request.has_all_digests = digests.is_complete;
         request
     })
 }
 
-/// Returns `None` for a member that lacks the endpoint, as during an upgrade.
+/// Returns `None` for a member or a gateway that lacks the endpoint, as during an upgrade.
 fn unless_older<T>(result: Result<T, kenger_sdk::Error>) -> Result<Option<T>, CommandError> {
     match result {
-        Err(error) if error.code() == Some(ErrorCode::PathNotFound) => Ok(None),
+        Err(error) if matches!(error.code(), Some(ErrorCode::PathNotFound | ErrorCode::MethodNotAllowed)) => {
+            Ok(None)
+        }
         other => Ok(Some(other?)),
     }
 }
@@ -116,7 +124,7 @@ impl File<'_> {
                 None if self.digests.digests.is_empty() || force.force_conflicts => {}
                 None => {
                     return Err(CommandError::Conflict(format!(
-                        "the member runs an earlier release, and cannot tell whether {name} undoes later changes; upgrade it, \
+                        "the endpoint runs an earlier release, and cannot tell whether {name} undoes later changes; upgrade it, \
                          or add --force-conflicts"
                     )));
                 }

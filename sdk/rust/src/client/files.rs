@@ -1,6 +1,6 @@
 //! Calls that keep a file from undoing a later change. [`FileRequest`] says how they work together.
 
-use kenger_types::api::{FileConflict, FileRequest, path};
+use kenger_types::api::{FileConflict, FileDigests, FileRequest, path};
 use serde::de::IgnoredAny;
 
 use super::Client;
@@ -8,11 +8,11 @@ use super::call::{Call, Repeat};
 use crate::Error;
 
 impl Client {
-    /// Returns a digest for each object of an export, or none if the cluster cannot make them now.
+    /// Returns the digests for an export; `None` if the cluster cannot make them now.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn file_digests(&self, request: &FileRequest) -> Result<Vec<String>, Error> {
+    pub async fn file_digests(&self, request: &FileRequest) -> Result<Option<FileDigests>, Error> {
         Ok(self.call(&Call::post(path::FILE_DIGEST, request, Repeat::Read)?).await?.data)
     }
 

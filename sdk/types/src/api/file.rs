@@ -17,7 +17,7 @@ use crate::resource::{ResourceKey, Spec};
 use crate::{ConfigKey, Description, secret};
 
 pub(crate) mod paths {
-    /// `POST` [`FileRequest`](super::FileRequest): returns the digest of each object, for an export.
+    /// `POST` [`FileRequest`](super::FileRequest): returns the [digests](super::FileDigests) for an export.
     pub const FILE_DIGEST: &str = "/api/file/digest";
     /// `POST` [`FileRequest`](super::FileRequest): returns the [conflicts](super::FileConflict) of a file.
     pub const FILE_CHECK: &str = "/api/file/check";
@@ -41,10 +41,25 @@ pub struct FileRequest {
     /// The digests that the file has from its export, in any order.
     #[schemars(length(max = FILE_MAX_DIGESTS))]
     pub digests: Vec<String>,
-    /// No digest was removed, so an object without one was not in the export.
-    pub has_all_digests: bool,
     /// Use the member's own state, which works without a leader. Only for digests.
     pub stale: bool,
+}
+
+/// The digests for an export.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct FileDigests {
+    /// One for each object of the request.
+    pub objects: Vec<String>,
+    /// Stands for all other objects. A file has it only if it keeps the digests of the objects that are removed from it.
+    pub others: String,
+}
+
+impl FileDigests {
+    /// Returns the response.
+    pub const fn new(objects: Vec<String>, others: String) -> Self {
+        Self { objects, others }
+    }
 }
 
 /// A configuration entry or a resource, by the fingerprints of its parts.

@@ -4,9 +4,9 @@ mod rule;
 
 use std::collections::HashSet;
 
-use kenger_cluster::state::{Actor, Command, ResourceWrite, State};
+use kenger_cluster::state::{Actor, Command, ResourceRecord, ResourceWrite, State};
 use kenger_types::api::{
-    FILE_MAX_DIGESTS, FILE_MAX_OBJECTS, FileConflict, FileObject, FileRequest, LaterChange,
+    FILE_MAX_DIGESTS, FILE_MAX_OBJECTS, FileConflict, FileDigests, FileObject, FileRequest, LaterChange,
 };
 use kenger_types::resource::{
     Descriptor, Kind, PUBLIC_KINDS, PublicKind, Quota, ResourceKey, Scope, Visibility,
@@ -52,16 +52,16 @@ impl Kind for Record {
     );
 }
 
-/// Returns a digest for each object; none if the cluster has no key yet and cannot store one now.
+/// Returns `None` if the cluster has no key yet and cannot store one now.
 pub(crate) async fn digest(
     api: &Api,
     caller: &Authorized<role::Read>,
     request: FileRequest,
-) -> Result<At<Vec<String>>> {
+) -> Result<At<Option<FileDigests>>> {
     check_sizes(&request)?;
     let consistency = if request.stale { Consistency::Stale } else { Consistency::Linearizable };
     let mut state = read(api, consistency).await?;
-    if key_of(&state.value).is_none() && !request.stale && !request.objects.is_empty() {
+    if key_of(&state.value).is_none() && !request.stale {
         let key = DigestKey { key: issued::random_secret(api.member()) };
         let write = ResourceWrite::put(DigestKey::NAME, &key).map_err(|_| HttpError::internal())?;
         // Another request may be first. And an export must work while the cluster cannot write.
@@ -70,11 +70,12 @@ pub(crate) async fn digest(
     }
 
     Ok(state.map(|state| {
-        let Some(key) = key_of(&state) else { return Vec::new() };
-        let digest = |object| {
-            look_up(&state, caller, object).map(|found| Signer(&key).digest(&found.known, &found.wanted))
-        };
-        request.objects.iter().map(|object| digest(object).unwrap_or_default()).collect()
+        let signer = Signer::new(&key_of(&state)?);
+        let digest =
+            |object| look_up(&state, caller, object).map(|found| signer.digest(&found.known, &found.wanted));
+        let objects = request.objects.iter().map(|object| digest(object).unwrap_or_default()).collect();
+        let deleted = of_deleted(&state).into_iter().filter_map(|record| record.spec.decode::<Record>().ok());
+        Some(FileDigests::new(objects, signer.others(deleted.map(|record| record.parts))))
     }))
 }
 
@@ -87,7 +88,7 @@ pub(crate) async fn check(
     check_sizes(&request)?;
     Ok(read(api, Consistency::Linearizable).await?.map(|state| {
         let key = key_of(&state).unwrap_or_default();
-        let export = Export::new(Signer(&key), &request);
+        let export = Export::new(Signer::new(&key), &request);
         let found = request.objects.iter().filter_map(|object| look_up(&state, caller, object));
         let conflict =
             |it: Found| Some(FileConflict::new(&it.wanted, export.conflict(&it.known, &it.wanted)?));
@@ -107,7 +108,7 @@ pub(crate) async fn record(
     check_sizes(&request)?;
     let state = current_state(api, caller).await?;
     let key = key_of(&state).unwrap_or_default();
-    let export = Export::new(Signer(&key), &request);
+    let export = Export::new(Signer::new(&key), &request);
 
     let mut ids = HashSet::new();
     let mut writes = Vec::new();
@@ -121,7 +122,7 @@ pub(crate) async fn record(
     }
 
     if !writes.is_empty() {
-        writes.extend(drop_oldest(&state, ids));
+        writes.extend(drop_oldest(&state, &ids));
         let writes = writes.into_iter().collect::<Result<_, _>>().map_err(|_| HttpError::internal())?;
         write_as_leader(api, caller, writes).await?;
     }
@@ -204,22 +205,29 @@ fn add_authors(state: &State, caller: &Caller, conflicts: &mut [FileConflict]) {
 }
 
 /// Makes room for the records that are about to be written.
-fn drop_oldest(state: &State, mut kept: HashSet<String>) -> Vec<Result<ResourceWrite, Invalid>> {
+fn drop_oldest(state: &State, kept: &HashSet<String>) -> Vec<Result<ResourceWrite, Invalid>> {
     let excess = (state.resource_records(Record::NAME).count() + kept.len()).saturating_sub(RECORDS_MAX);
     if excess == 0 {
         return Vec::new();
     }
 
-    let resources = PUBLIC_KINDS.iter().flat_map(|kind| state.resource_records(kind.name));
-    kept.extend(resources.map(|it| object_id(it.key.kind.as_str(), it.key.name.as_str())));
-    kept.extend(state.config().map(|entry| object_id(FileObject::CONFIG, entry.key.as_str())));
-
-    let mut deleted: Vec<_> =
-        state.resource_records(Record::NAME).filter(|it| !kept.contains(it.key.name.as_str())).collect();
+    let mut deleted = of_deleted(state);
+    deleted.retain(|record| !kept.contains(record.key.name.as_str()));
     deleted.sort_by_key(|record| record.mod_revision);
     deleted
         .iter()
         .take(excess)
         .map(|record| ResourceWrite::delete::<Record>(record.key.name.as_str()))
         .collect()
+}
+
+/// Returns the records of the objects that do not exist.
+fn of_deleted(state: &State) -> Vec<&ResourceRecord> {
+    let resources = PUBLIC_KINDS.iter().flat_map(|kind| state.resource_records(kind.name));
+    let resources = resources.map(|it| object_id(it.key.kind.as_str(), it.key.name.as_str()));
+    let entries = state.config().map(|entry| object_id(FileObject::CONFIG, entry.key.as_str()));
+    let existing: HashSet<_> = resources.chain(entries).collect();
+
+    let records = state.resource_records(Record::NAME).map(|record| &**record);
+    records.filter(|record| !existing.contains(record.key.name.as_str())).collect()
 }

@@ -38,20 +38,34 @@ pub(super) struct Known {
 }
 
 /// Makes digests. Without the cluster's key, nobody can test guesses of a secret against one.
-pub(super) struct Signer<'a>(pub(super) &'a str);
+pub(super) struct Signer {
+    mac: Hmac<Sha256>,
+    /// Begins each digest.
+    cluster: String,
+}
 
-impl Signer<'_> {
+impl Signer {
+    #[expect(clippy::expect_used, reason = "HMAC accepts keys of any length")]
+    pub(super) fn new(key: &str) -> Self {
+        let mac = Hmac::new_from_slice(key.as_bytes()).expect("any key is valid");
+        let signer = Self { mac, cluster: String::new() };
+        Self { cluster: signer.tag(""), ..signer }
+    }
+
+    /// Returns `CLUSTER-REVISION`, which stands for the objects that an export lacks. `deleted` are the records of all that do not exist.
+    /// With the revision of the last one, a file tells a name that was free from one that it has added and a command has deleted.
+    pub(super) fn others(&self, deleted: impl Iterator<Item = Writes>) -> String {
+        let writes = deleted.flat_map(BTreeMap::into_values).filter(|write| !write.fingerprint.is_empty());
+        format!("{}-{}", self.cluster, writes.map(|write| write.revision).max().unwrap_or_default())
+    }
+
     /// Returns `CLUSTER-OBJECT-PART-PART…`, for the object as an export has listed it.
     pub(super) fn digest(&self, known: &Known, listed: &FileObject) -> String {
         let parts = known
             .stored
             .iter()
             .map(|(part, stored)| self.part(known, part, listed.parts.get(part).unwrap_or(stored)));
-        Vec::from_iter([self.cluster(), known.id.clone()].into_iter().chain(parts)).join("-")
-    }
-
-    fn cluster(&self) -> String {
-        self.tag("")
+        Vec::from_iter([self.cluster.clone(), known.id.clone()].into_iter().chain(parts)).join("-")
     }
 
     /// Returns the tag of the content. If that has overwritten what a file wrote, a dot and the tag of that write follow. So a
@@ -66,12 +80,10 @@ impl Signer<'_> {
         format!(".{}", self.tag(&overwritten.revision.to_string()))
     }
 
-    #[expect(clippy::expect_used, reason = "HMAC accepts keys of any length")]
     fn tag(&self, text: &str) -> String {
         const DIGITS: usize = 8;
 
-        let mac = Hmac::<Sha256>::new_from_slice(self.0.as_bytes()).expect("any key is valid");
-        let mut tag = format!("{:x}", mac.chain_update(text).finalize().into_bytes());
+        let mut tag = format!("{:x}", self.mac.clone().chain_update(text).finalize().into_bytes());
         tag.truncate(DIGITS);
         tag
     }
@@ -79,28 +91,35 @@ impl Signer<'_> {
 
 /// What a file knows about this cluster. The digests of another cluster say nothing.
 pub(super) struct Export<'a> {
-    signer: Signer<'a>,
+    signer: Signer,
     /// The tags of the parts, by the id of their object.
     tags: HashMap<&'a str, Vec<&'a str>>,
-    is_complete: bool,
+    /// From [`Signer::others`]. Without it, nothing is known about an object without a digest.
+    others: Option<Revision>,
 }
 
 impl<'a> Export<'a> {
-    pub(super) fn new(signer: Signer<'a>, request: &'a FileRequest) -> Self {
-        let prefix = signer.cluster() + "-";
-        let own = request.digests.iter().filter_map(|digest| digest.strip_prefix(&prefix)?.split_once('-'));
-        let tags: HashMap<_, _> = own.map(|(id, tags)| (id, tags.splitn(4, '-').collect())).collect();
-        Self { signer, is_complete: request.has_all_digests && !tags.is_empty(), tags }
+    pub(super) fn new(signer: Signer, request: &'a FileRequest) -> Self {
+        let own = request
+            .digests
+            .iter()
+            .filter_map(|digest| digest.strip_prefix(&signer.cluster)?.strip_prefix('-'));
+        let others = own.clone().filter_map(|digest| digest.parse().ok()).min().map(Revision);
+        let objects = own.filter_map(|digest| digest.split_once('-'));
+        let tags = objects.map(|(id, tags)| (id, tags.splitn(4, '-').collect())).collect();
+        Self { signer, tags, others }
     }
 
     /// Returns the change that the file would undo.
     pub(super) fn conflict(&self, known: &Known, wanted: &FileObject) -> Option<LaterChange> {
         let is_exported = self.tags.contains_key(known.id.as_str());
         let may_replace = |part: &str, stored: &String| {
-            let is_unknown = !known.recorded.contains_key(part)
-                && !is_exported
-                && (!self.is_complete || stored.is_empty());
-            self.accounts_for(known, part) || is_unknown
+            let recorded = known.recorded.get(part);
+            let is_free = match self.others {
+                Some(others) => stored.is_empty() && recorded.is_none_or(|write| write.revision <= others),
+                None => recorded.is_none(),
+            };
+            self.accounts_for(known, part) || (is_free && !is_exported)
         };
 
         let mut changed = known
@@ -179,21 +198,17 @@ mod tests {
         }
 
         fn export(&self) -> FileRequest {
-            let mut known =
-                Known { id: "other".to_owned(), stored: self.known.stored.clone(), recorded: Writes::new() };
-            if !known.stored["spec"].is_empty() {
-                known.id.clone_from(&self.known.id);
-                known.recorded.clone_from(&self.known.recorded);
-            }
-
+            let signer = Signer::new(self.key);
+            let content = &self.known.stored["spec"];
             let mut file = FileRequest::default();
-            file.digests.push(Signer(self.key).digest(&known, &object(&known.stored["spec"])));
-            file.has_all_digests = true;
+            file.digests
+                .push(signer.others(content.is_empty().then(|| self.known.recorded.clone()).into_iter()));
+            file.digests.extend((!content.is_empty()).then(|| signer.digest(&self.known, &object(content))));
             file
         }
 
         fn apply(&mut self, file: &FileRequest, content: &str) -> Option<LaterChange> {
-            let export = Export::new(Signer(self.key), file);
+            let export = Export::new(Signer::new(self.key), file);
             let conflict = export.conflict(&self.known, &object(content));
             if conflict.is_none() {
                 self.command(content);
@@ -264,6 +279,17 @@ mod tests {
             for content in [earlier, "b", earlier, "b"] {
                 assert_eq!(cluster.apply(&file, content), None);
             }
+        }
+    }
+
+    #[test]
+    fn a_deleted_name_is_free_only_for_a_later_export() {
+        let mut cluster = Cluster::new("key", "");
+        for _ in 0..2 {
+            let file = cluster.export();
+            assert_eq!(cluster.apply(&file, "a"), None);
+            cluster.command("");
+            assert_eq!(cluster.apply(&file, "a"), Some(LaterChange::Deleted));
         }
     }
 

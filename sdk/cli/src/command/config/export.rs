@@ -12,7 +12,7 @@ use toml::Value as Toml;
 
 use super::draft::{Draft, unless_hidden};
 use super::selection;
-use crate::command::file::{self, Digests, EXPORT_TABLE};
+use crate::command::file::{Digests, EXPORT_TABLE};
 use crate::document;
 use crate::error::CommandError;
 use crate::output::{Output, count};
@@ -74,11 +74,11 @@ pub(super) async fn print(
         .require_choice(entries.iter().find(|entry| entry.secret).map(|entry| format!("{:?}", entry.key)))?;
     let objects = entries.iter().map(|entry| Ok(Draft::of(entry)?.object()));
     let digests =
-        file::digests(client, &objects.collect::<Result<Vec<_>, Invalid>>()?, stale, output).await?;
+        Digests::fetch(client, &objects.collect::<Result<Vec<_>, Invalid>>()?, stale, output).await?;
 
     if output.is_json() {
         let mut items = Vec::from_iter(entries.iter().map(|entry| output.conceal_entry(entry)));
-        items.iter_mut().zip(digests).for_each(|(item, digest)| item["digest"] = digest.into());
+        digests.add_to(&mut items);
         return output.answer(&items, String::new);
     }
 
@@ -87,7 +87,7 @@ pub(super) async fn print(
             "the TOML file reserves the key {EXPORT_TABLE}; add -o json"
         )));
     }
-    let text = render(entries, output).and_then(|text| Ok(text + &file::render(&digests)?));
+    let text = render(entries, output).and_then(|text| Ok(text + &digests.render()?));
     output.value(&(), text.map_err(|error| CommandError::Other(error.to_string()))?)
 }
 

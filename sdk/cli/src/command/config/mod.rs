@@ -100,16 +100,12 @@ fn not_found(key: &ConfigKey) -> CommandError {
 
 async fn set(client: &Client, args: ConfigSetArgs, output: Output) -> Result<(), CommandError> {
     let ConfigSetArgs { key, value, file, secret, value_type, description, condition } = args;
-    let is_stray = secret.is_some()
-        && value_type.is_none()
-        && value.as_deref().is_some_and(|it| parse::boolean(it).is_ok());
-    let text = file.as_deref().map(read).transpose()?.or(value);
     let before = find(client, &key, false, output).await?;
-    // `--secret true` must not replace a password, which no screen would then show.
-    if is_stray && before.is_some() {
-        let message = "write --secret or --secret=false to change only the mark; to store this word as the value, add --type";
-        return Err(CommandError::Usage(message.to_owned()));
+    if let Some((word, stored)) = value.as_deref().zip(before.as_ref()).filter(|_| value_type.is_none()) {
+        check_not_stray(word, stored, secret.is_some())?;
     }
+
+    let text = file.as_deref().map(read).transpose()?.or(value);
     let Some(text) = text else {
         before.ok_or_else(|| not_found(&key))?;
         let if_revision = condition.if_revision;
@@ -151,6 +147,22 @@ async fn set(client: &Client, args: ConfigSetArgs, output: Output) -> Result<(),
         (None, Some(_)) => return Err(not_found(&key)),
     };
     report_set(&entry, output)
+}
+
+/// `--secret true` or `--no-secret` must not replace a password, which no screen would then show.
+fn check_not_stray(word: &str, stored: &ConfigEntry, has_mark: bool) -> Result<(), CommandError> {
+    let name = word.strip_prefix("--").or_else(|| word.strip_prefix('-').filter(|rest| rest.len() == 1));
+    let name = name.and_then(|name| name.split('=').next()).unwrap_or_default();
+    let is_flag =
+        name.starts_with(char::is_alphabetic) && name.chars().all(|it| it.is_alphabetic() || it == '-');
+    let holds_flags = stored.value.as_str().is_some_and(|text| text.is_empty() || text.starts_with('-'));
+
+    if (is_flag && !holds_flags) || (has_mark && parse::boolean(word).is_ok()) {
+        return Err(CommandError::Usage(format!(
+            "{word} would become the value; to change only the mark, write --secret or --secret=false, and to store this word, add --type"
+        )));
+    }
+    Ok(())
 }
 
 fn report_set(entry: &ConfigEntry, output: Output) -> Result<(), CommandError> {

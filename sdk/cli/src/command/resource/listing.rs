@@ -8,14 +8,14 @@ use kenger_types::secret;
 use serde_json::{Value, json};
 
 use super::manifest;
-use crate::command::file;
+use crate::command::file::Digests;
 use crate::error::CommandError;
 use crate::output::Output;
 
 pub(in crate::command) struct Listing<'a> {
     /// Each with the spec to print.
     resources: Vec<(&'a Resource, Value)>,
-    digests: Vec<String>,
+    digests: Digests,
 }
 
 impl<'a> Listing<'a> {
@@ -41,24 +41,23 @@ impl<'a> Listing<'a> {
         }
 
         let objects = Vec::from_iter(listed.iter().map(|it| FileObject::resource(&it.key(), &it.spec)));
-        Ok(Self { resources, digests: file::digests(client, &objects, stale, output).await? })
+        Ok(Self { resources, digests: Digests::fetch(client, &objects, stale, output).await? })
     }
 
     pub(in crate::command) fn json(&self) -> Vec<Value> {
-        let item = |(index, (resource, spec)): (usize, &(&Resource, Value))| {
+        let item = |(resource, spec): &(&Resource, Value)| {
             let mut item = json!(resource);
             item["spec"] = spec.clone();
-            if let Some(digest) = self.digests.get(index) {
-                item["digest"] = digest.as_str().into();
-            }
             item
         };
-        self.resources.iter().enumerate().map(item).collect()
+        let mut items = Vec::from_iter(self.resources.iter().map(item));
+        self.digests.add_to(&mut items);
+        items
     }
 
     pub(super) fn toml(&self) -> Result<String, toml::ser::Error> {
         let specs = self.resources.iter().map(|(resource, spec)| (resource.key(), spec.clone()));
-        Ok(manifest::render(specs)? + &file::render(&self.digests)?)
+        Ok(manifest::render(specs)? + &self.digests.render()?)
     }
 }
 
