@@ -12,7 +12,7 @@ from conftest import LIMIT, TOKEN, error, fake_registry, free_port
 from launcher import eventually
 
 from kengerkit import KengerClient, ServiceRegistry
-from kengerkit._listeners import is_served
+from kengerkit._system.listeners import is_served
 
 CLONE_NEWNET = 0x40000000
 PUBLIC = "192.0.2.5"

@@ -16,9 +16,11 @@ from conftest import LIMIT, TOKEN, error
 from launcher import Cluster, eventually
 from outages import in_memory, saved, store
 
-from kengerkit import AuthenticationError, KengerClient, KengerKitError, _cache_file, _leftovers, _saver
-from kengerkit._cache import Cache
-from kengerkit._snapshot import Snapshot, Source, Subject
+from kengerkit import AuthenticationError, KengerClient, KengerKitError
+from kengerkit._views import cache_file, leftovers
+from kengerkit._views import saver as _saver
+from kengerkit._views.cache import Cache
+from kengerkit._views.snapshot import Snapshot, Source, Subject
 
 DAY = 86_400
 STORED = {"shop.port": 1}
@@ -37,7 +39,12 @@ def member(tmp_path):
 def run_script(urls, token=TOKEN, script=SCRIPT, **options):
     """Runs a program that exits as soon as it has the state."""
     env = {**os.environ, "KENGER_ENDPOINTS": ",".join(urls), "KENGER_TOKEN": token}
-    command = [sys.executable, "-B", "-c", f"import kengerkit; kengerkit._exit.EXIT_TIMEOUT = {LIMIT}; {script}"]
+    command = [
+        sys.executable,
+        "-B",
+        "-c",
+        f"import kengerkit; kengerkit._process.exits.EXIT_TIMEOUT = {LIMIT}; {script}",
+    ]
     result = subprocess.run(command, env=env, capture_output=True, text=True, timeout=LIMIT, check=True, **options)
     return result.stdout + result.stderr
 
@@ -84,14 +91,14 @@ def test_a_running_view_saves_its_state_again_if_the_folder_is_removed(member, c
 def test_a_callback_gets_the_saved_state_early_if_the_program_does_not_wait(member, monkeypatch):
     run_script(member.urls)
     member.kill_member(0)
-    monkeypatch.setattr("kengerkit._fallback.PATIENCE", 10 * LIMIT)
+    monkeypatch.setattr("kengerkit._views.fallback.PATIENCE", 10 * LIMIT)
     updates = []
     with contextlib.closing(KengerClient(member.urls, TOKEN).config.watch("shop.", updates.append)):
         eventually(lambda: updates, [(STORED, set(STORED))], LIMIT)
 
 
 def test_a_master_without_threads_saves_a_view_that_it_closes(member, monkeypatch):
-    monkeypatch.setattr("kengerkit._handover.forbids_threads", lambda: True)
+    monkeypatch.setattr("kengerkit._process.handover.forbids_threads", lambda: True)
     config = KengerClient(member.urls, TOKEN).config
     config.watch("shop.").wait().close()
     member.kill_member(0)
@@ -285,7 +292,7 @@ def test_by_default_the_configuration_is_saved_only_in_memory(member, disk, monk
 
 
 def test_without_a_file_system_in_memory_the_configuration_is_not_saved(member, disk):
-    script = f"kengerkit._cache.MEMORY = kengerkit._cache.Path({str(disk)!r}); {SCRIPT}"
+    script = f"kengerkit._views.cache.MEMORY = kengerkit._views.cache.Path({str(disk)!r}); {SCRIPT}"
     values, warning = run_script(member.urls, script=script).splitlines()
     assert values == str(STORED)
     assert warning.startswith("cannot save the configuration") and "KENGER_CACHE_DIR" in warning
@@ -318,7 +325,7 @@ def test_the_configuration_that_release_0_12_has_saved_on_disk_is_deleted(member
 
 
 def test_a_file_that_the_old_version_writes_again_during_a_rollout_is_deleted_too(member, disk, monkeypatch):
-    monkeypatch.setattr(_leftovers, "SEARCH_INTERVAL", 0)
+    monkeypatch.setattr(leftovers, "SEARCH_INTERVAL", 0)
     file = disk / "CACHE_DIRECTORY" / f"kengerkit-{os.getuid()}" / "view-old"
     file.parent.mkdir(0o700, parents=True, exist_ok=True)
     in_memory(member)
@@ -329,7 +336,7 @@ def test_a_file_that_the_old_version_writes_again_during_a_rollout_is_deleted_to
 
 def test_a_disk_that_hangs_delays_no_wait_read_or_update(member, monkeypatch):
     is_writing, may_continue = threading.Event(), threading.Event()
-    monkeypatch.setattr(_cache_file, "write", lambda *_: is_writing.set() or may_continue.wait())
+    monkeypatch.setattr(cache_file, "write", lambda *_: is_writing.set() or may_continue.wait())
     with KengerClient(member.urls, TOKEN).config.watch("shop.") as view:
         assert is_writing.wait(LIMIT)
         store(member, 2)
@@ -392,7 +399,7 @@ list(ThreadPoolExecutor(3).map(test_cache.save, map(test_cache.numbers, range(in
     def read():
         codes = [writer.poll() for writer in writers]
         for _ in range(20):
-            snapshot = _cache_file.read(cache_folder / "view-numbers").parse(NUMBERS)
+            snapshot = cache_file.read(cache_folder / "view-numbers").parse(NUMBERS)
             assert snapshot.state == numbers(snapshot.revision).state
             seen.append(snapshot.revision)
         return codes
@@ -406,7 +413,7 @@ list(ThreadPoolExecutor(3).map(test_cache.save, map(test_cache.numbers, range(in
 def test_a_later_revision_is_replaced_only_if_it_is_of_another_history(cache_folder, cluster, age, expected):
     save(numbers(9, cluster=cluster, age=age))
     save(numbers(5))
-    assert _cache_file.read(cache_folder / "view-numbers").revision == expected
+    assert cache_file.read(cache_folder / "view-numbers").revision == expected
 
 
 def test_a_large_state_is_rewritten_rarely_but_at_the_start_of_an_outage(cache_folder, monkeypatch):
@@ -419,8 +426,8 @@ def test_a_large_state_is_rewritten_rarely_but_at_the_start_of_an_outage(cache_f
     for revision in range(2, 30):
         saver.save("view-numbers", numbers(revision))
         time.sleep(0.01)
-    assert _cache_file.read(cache_folder / "view-numbers").revision == 1
+    assert cache_file.read(cache_folder / "view-numbers").revision == 1
 
     saver.flush()
-    eventually(lambda: _cache_file.read(cache_folder / "view-numbers").revision, 29)
+    eventually(lambda: cache_file.read(cache_folder / "view-numbers").revision, 29)
     saver.stop()

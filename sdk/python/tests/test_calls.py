@@ -260,7 +260,7 @@ def test_a_process_reports_the_failure_that_ends_it(site):
     site.start_rollout(site.view(), "--manual")
     script = f"""
 import kengerkit
-kengerkit._exit.EXIT_TIMEOUT = kengerkit._reporter.REPORT_INTERVAL = {LIMIT}
+kengerkit._process.exits.EXIT_TIMEOUT = kengerkit._calls.reporter.REPORT_INTERVAL = {LIMIT}
 view = kengerkit.KengerClient({site.cluster.urls!r}, {TOKEN!r}, {LIMIT}).discover({site.ns!r})
 view.session().post("/").raise_for_status()
 """
@@ -289,7 +289,7 @@ def run_in_multiprocessing(job):
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 @pytest.mark.parametrize("run", [run_forked, run_in_multiprocessing])
 def test_a_forked_job_reports_its_last_call(site, monkeypatch, run):
-    monkeypatch.setattr("kengerkit._exit.EXIT_TIMEOUT", LIMIT)
+    monkeypatch.setattr("kengerkit._process.exits.EXIT_TIMEOUT", LIMIT)
     site.serve()
     site.serve("v2")
     view = site.view()
@@ -314,7 +314,7 @@ def test_a_forked_job_exits_although_its_report_hangs(site, monkeypatch):
 
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_a_watchdog_exits_without_waiting_for_a_report(site, monkeypatch):
-    monkeypatch.setattr("kengerkit._exit.EXIT_TIMEOUT", 2 * LIMIT)
+    monkeypatch.setattr("kengerkit._process.exits.EXIT_TIMEOUT", 2 * LIMIT)
     site.serve()
     site.serve("v2")
     view = site.view()
@@ -333,8 +333,8 @@ def test_a_watchdog_exits_without_waiting_for_a_report(site, monkeypatch):
 
 
 def test_a_new_kind_of_failure_and_a_flush_are_reported_immediately(site, monkeypatch):
-    monkeypatch.setattr("kengerkit._reporter.REPORT_INTERVAL", 10 * LIMIT)
-    monkeypatch.setattr("kengerkit._exit.EXIT_TIMEOUT", LIMIT)
+    monkeypatch.setattr("kengerkit._calls.reporter.REPORT_INTERVAL", 10 * LIMIT)
+    monkeypatch.setattr("kengerkit._process.exits.EXIT_TIMEOUT", LIMIT)
     site.serve()
     site.serve("v2")
     view = site.view()

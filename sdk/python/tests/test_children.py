@@ -289,7 +289,7 @@ SLOW_OPENSSL = """
         return wrap_socket(*arguments, **options)
 
     ssl.SSLContext.wrap_socket = slow_wrap_socket
-    kengerkit._forks.DELAY_MAX = {delay_max}
+    kengerkit._process.forks.DELAY_MAX = {delay_max}
     view = KengerClient(client.base_url, "{token}").config.watch(key)
     is_inside.wait()
     in_child(lambda: print(lock.locked()))
@@ -308,8 +308,8 @@ def test_a_fork_does_not_wait_for_ever(cluster):
 
 EARLY_FORK = """
     import sys, kengerkit
-    kengerkit._forks.DELAY_MAX = kengerkit.http.CONNECT_TIMEOUT = kengerkit.http.PATIENCE_MIN = {limit}
-    kengerkit._feed.IDLE_TIMEOUT = kengerkit._follower.STALE_TIMEOUT = {limit}
+    kengerkit._process.forks.DELAY_MAX = kengerkit.http.CONNECT_TIMEOUT = kengerkit.http.PATIENCE_MIN = {limit}
+    kengerkit._views.feed.IDLE_TIMEOUT = kengerkit._views.follower.STALE_TIMEOUT = {limit}
     silent = socket.create_server(("127.0.0.1", 0), backlog=0)
     # With a full backlog, no further connection is established, as with a machine that is off.
     filler = {is_off} and socket.create_connection(silent.getsockname())
@@ -342,11 +342,11 @@ def test_no_fork_waits_for_the_retries_of_an_older_view():
         import kengerkit
         silent = socket.create_server(("127.0.0.1", 0))
         view = KengerClient(f"https://127.0.0.1:{{silent.getsockname()[1]}}").config.watch(key)
-        time.sleep(kengerkit._forks.DELAY_MAX)
+        time.sleep(kengerkit._process.forks.DELAY_MAX)
 
-        kengerkit._forks.LOOK_INTERVAL = {10 * LIMIT}
-        kengerkit._forks._ended_at = type("Forgetful", (dict,), {{"__setitem__": lambda *_: None}})()
-        kengerkit._forks.log.disabled = True
+        kengerkit._process.forks.LOOK_INTERVAL = {10 * LIMIT}
+        kengerkit._process.forks._ended_at = type("Forgetful", (dict,), {{"__setitem__": lambda *_: None}})()
+        kengerkit._process.forks.log.disabled = True
         for _ in range(4):
             connection, _ = silent.accept()
             in_child(lambda: print("forked"))
@@ -358,7 +358,7 @@ def test_no_fork_waits_for_the_retries_of_an_older_view():
 def test_a_fork_waits_for_a_log_line_of_our_threads():
     code = f"""
         import logging, kengerkit
-        kengerkit._forks.DELAY_MAX = {LIMIT}
+        kengerkit._process.forks.DELAY_MAX = {LIMIT}
         lock = threading.Lock()
         is_inside = threading.Event()
 
@@ -378,8 +378,8 @@ def test_a_fork_waits_for_a_log_line_of_our_threads():
 
 def test_a_fork_waits_until_a_thread_that_ends_is_gone(registry):
     code = f"""
-        from kengerkit import _forks
-        _forks.DELAY_MAX = {LIMIT}
+        from kengerkit._process import forks
+        forks.DELAY_MAX = {LIMIT}
         is_ending = threading.Event()
         local = threading.local()
 
@@ -389,7 +389,7 @@ def test_a_fork_waits_until_a_thread_that_ends_is_gone(registry):
                 time.sleep(0.2)
                 print("cleaned up", flush=True)
 
-        _forks.new_thread("short", lambda: setattr(local, "value", Cleanup())).start()
+        forks.new_thread("short", lambda: setattr(local, "value", Cleanup())).start()
         is_ending.wait()
         in_child(lambda: print("forked"))
     """

@@ -10,7 +10,8 @@ from types import SimpleNamespace
 import pytest
 from conftest import LIMIT, TOKEN, error, free_port
 
-from kengerkit import KengerClient, NoNodeError, ServerError, _feed, discovery
+from kengerkit import KengerClient, NoNodeError, ServerError, discovery
+from kengerkit._views import feed as _feed
 
 CONTRACT = Path(__file__).parents[2] / "contract"
 CASES = json.loads((CONTRACT / "discovery/pick.json").read_text())

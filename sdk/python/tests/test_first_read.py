@@ -17,20 +17,13 @@ from conftest import LIMIT, TOKEN, error, free_port
 from launcher import Cluster, eventually
 from outages import failing, saved, store
 
-from kengerkit import (
-    AuthenticationError,
-    KengerClient,
-    NoNodeError,
-    ServerError,
-    _fallback,
-    _first_read,
-    _follower,
-    _replica,
-)
+from kengerkit import AuthenticationError, KengerClient, NoNodeError, ServerError
+from kengerkit._views import fallback, first_read, follower
+from kengerkit._views import replica as _replica
 
 JOB = f"""
 import kengerkit
-kengerkit._fallback.PATIENCE = kengerkit._exit.EXIT_TIMEOUT = {LIMIT}
+kengerkit._views.fallback.PATIENCE = kengerkit._process.exits.EXIT_TIMEOUT = {LIMIT}
 client = kengerkit.KengerClient.from_env()
 print(client.config.watch("shop.").get("shop.port"), client.discover("payments").pick().port)
 """
@@ -50,8 +43,8 @@ def member(tmp_path, cache_folder):
 @pytest.fixture
 def patient(monkeypatch):
     """A read that waits in vain outlasts the test, and a busy machine causes no fallback."""
-    monkeypatch.setattr(_first_read, "BUDGET", 100 * LIMIT)
-    monkeypatch.setattr(_fallback, "PATIENCE", 100 * LIMIT)
+    monkeypatch.setattr(first_read, "BUDGET", 100 * LIMIT)
+    monkeypatch.setattr(fallback, "PATIENCE", 100 * LIMIT)
 
 
 def watch(member, on_change=None, **options):
@@ -86,9 +79,9 @@ def test_concurrent_reads_all_wait_and_no_callback_gets_the_saved_state(member, 
         with frozen(member):
             view = member.enter_context(watch(member, updates.append))
             # By now, the saved state is loaded.
-            time.sleep(2 * _follower.LATE_AFTER)
+            time.sleep(2 * follower.LATE_AFTER)
             reads = [pool.submit(view.get, "shop.port") for _ in range(3)]
-            time.sleep(_follower.LATE_AFTER)
+            time.sleep(follower.LATE_AFTER)
         assert [read.result() for read in reads] == [2, 2, 2]
 
     eventually(lambda: [update.values for update in updates], [{"shop.port": 2}])
@@ -142,13 +135,13 @@ def test_a_read_with_a_rejected_token_raises_without_waiting(registry, patient, 
 
 
 def test_reads_wait_once_and_the_view_keeps_trying(member, monkeypatch):
-    monkeypatch.setattr(_first_read, "BUDGET", 0.5)
+    monkeypatch.setattr(first_read, "BUDGET", 0.5)
     member.kill_member(0)
     with watch(member, cache_dir="off") as view:
         with pytest.raises(TimeoutError):
             view.get("shop.port")
-        monkeypatch.setattr(_first_read, "BUDGET", 100 * LIMIT)
-        _first_read._budgets.clear()
+        monkeypatch.setattr(first_read, "BUDGET", 100 * LIMIT)
+        first_read._budgets.clear()
         with pytest.raises(TimeoutError):
             view.get("shop.port")
 
@@ -157,7 +150,7 @@ def test_reads_wait_once_and_the_view_keeps_trying(member, monkeypatch):
 
 
 def test_the_waits_of_all_views_share_one_budget(member, monkeypatch):
-    monkeypatch.setattr(_first_read, "BUDGET", 2)
+    monkeypatch.setattr(first_read, "BUDGET", 2)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         started_at = time.monotonic()
         for token in range(10):
@@ -170,8 +163,8 @@ def test_the_waits_of_all_views_share_one_budget(member, monkeypatch):
 
 
 def test_the_budget_is_refilled_after_a_while(monkeypatch):
-    monkeypatch.setattr(_first_read, "BUDGET", 0.2)
-    monkeypatch.setattr(_first_read, "REFILL_AFTER", 0)
+    monkeypatch.setattr(first_read, "BUDGET", 0.2)
+    monkeypatch.setattr(first_read, "REFILL_AFTER", 0)
     client = KengerClient(f"127.0.0.1:{free_port()}", TOKEN)
     for _ in range(3):
         started_at = time.monotonic()
@@ -209,10 +202,10 @@ def test_a_view_that_keeps_failing_notes_no_outage_while_others_connect(member, 
 @pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGSTOP])
 def test_in_an_outage_reads_and_callbacks_get_the_saved_state_with_one_warning(member, caplog, monkeypatch, signum):
     # Only the evidence of an outage may end the wait.
-    monkeypatch.setattr(_fallback, "LOOKUP_ALLOWANCE", 100 * LIMIT)
-    monkeypatch.setattr(_first_read, "BUDGET", 100 * LIMIT)
-    monkeypatch.setattr(_fallback, "PATIENCE", 0.3)
-    monkeypatch.setattr(_follower, "STALE_ROUND_TIMEOUT", 0.3)
+    monkeypatch.setattr(fallback, "LOOKUP_ALLOWANCE", 100 * LIMIT)
+    monkeypatch.setattr(first_read, "BUDGET", 100 * LIMIT)
+    monkeypatch.setattr(fallback, "PATIENCE", 0.3)
+    monkeypatch.setattr(follower, "STALE_ROUND_TIMEOUT", 0.3)
     updates = []
     with failing(member, [0], signum), watch(member, updates.append) as view:
         assert view.get("shop.port") == 1
@@ -289,7 +282,7 @@ def test_a_log_filter_that_reads_a_watch_does_not_wait_for_its_own_thread(member
 
 READ_UNDER_LOG_LOCK = f"""
 import logging.config, sys, kengerkit
-kengerkit._fallback.PATIENCE = {LIMIT}
+kengerkit._views.fallback.PATIENCE = {LIMIT}
 
 def read():
     print(kengerkit.KengerClient.from_env().config.watch("shop.").get("shop.port", "default"))

@@ -18,7 +18,7 @@ ENDS = ["signal", "handler-stop", "handler-deregister", "return", "stop", "dereg
 #: The second one keeps threads out of the master, as gevent and uWSGI do.
 MASTERS = {
     "gunicorn": "",
-    "gunicorn without threads": "kengerkit._handover.forbids_threads = lambda: os.getpid() == pid",
+    "gunicorn without threads": "kengerkit._process.handover.forbids_threads = lambda: os.getpid() == pid",
 }
 
 

@@ -69,7 +69,7 @@ def test_a_slow_lookup_is_no_outage(member, delay, cache_folder, caplog, members
 
 @pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGSTOP])
 def test_with_quick_lookups_an_outage_does_not_get_their_time(member, delay, monkeypatch, signum):
-    monkeypatch.setattr("kengerkit._fallback.LOOKUP_ALLOWANCE", 10 * LIMIT, raising=False)
+    monkeypatch.setattr("kengerkit._views.fallback.LOOKUP_ALLOWANCE", 10 * LIMIT, raising=False)
     save_and_rotate(member, [OFF, MEMBER])
     with failing(member, [0], signum), KengerClient([OFF, MEMBER], TOKEN, 10 * LIMIT).config.watch("shop.") as view:
         assert view.get("shop.port") == 1

@@ -13,7 +13,9 @@ from conftest import LIMIT, TOKEN
 from launcher import Cluster, eventually
 from outages import OUTAGES, assert_new_workers_serve, failing, saved, store
 
-from kengerkit import KengerClient, ServerError, _fallback, _feed, _follower, _handover, http
+from kengerkit import KengerClient, ServerError, http
+from kengerkit._process import handover
+from kengerkit._views import fallback, feed, follower
 
 
 @pytest.fixture
@@ -92,7 +94,7 @@ def test_a_member_that_is_behind_yields_to_the_file_and_to_the_majority(cluster)
 @pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGSTOP])
 def test_no_error_of_a_failover_makes_a_view_fall_back(cluster, caplog, monkeypatch, signum):
     # A busy machine may need several elections.
-    monkeypatch.setattr(_fallback, "PATIENCE", LIMIT)
+    monkeypatch.setattr(fallback, "PATIENCE", LIMIT)
     save(cluster, 1)
     store(cluster, 2)
     updates = queue.Queue()
@@ -103,7 +105,7 @@ def test_no_error_of_a_failover_makes_a_view_fall_back(cluster, caplog, monkeypa
 
 
 def test_a_timeout_of_the_caller_replaces_the_default_patience(cluster, monkeypatch):
-    monkeypatch.setattr(_fallback, "PATIENCE", 0.5)
+    monkeypatch.setattr(fallback, "PATIENCE", 0.5)
     save(cluster, 1)
     store(cluster, 2)
 
@@ -121,7 +123,7 @@ def test_only_the_first_view_of_an_outage_waits_long(cluster, cache_folder, monk
         first = cluster.enter_context(watch(cluster)).wait()
         eventually(lambda: list(cache_folder.glob("*.outage")))
 
-        monkeypatch.setattr(_fallback, "PATIENCE", 10 * LIMIT)
+        monkeypatch.setattr(fallback, "PATIENCE", 10 * LIMIT)
         with watch(cluster) as second:
             assert asyncio.run(asyncio.wait_for(second.wait_async(), LIMIT)).get("shop.port") == 1
 
@@ -137,11 +139,11 @@ def test_after_an_outage_a_view_gets_the_current_state_although_the_first_member
     save(cluster, 1, token)
     store(cluster, 2)
     # The same proportions, with room for a busy machine.
-    monkeypatch.setattr(_fallback, "PATIENCE_IN_OUTAGE", LIMIT / 4)
+    monkeypatch.setattr(fallback, "PATIENCE_IN_OUTAGE", LIMIT / 4)
     monkeypatch.setattr(http, "PATIENCE_MIN", LIMIT / 2)
     monkeypatch.setattr(http, "CONNECT_TIMEOUT", LIMIT / 2)
-    monkeypatch.setattr(_feed, "IDLE_TIMEOUT", LIMIT)
-    monkeypatch.setattr(_follower, "STALE_TIMEOUT", LIMIT)
+    monkeypatch.setattr(feed, "IDLE_TIMEOUT", LIMIT)
+    monkeypatch.setattr(follower, "STALE_TIMEOUT", LIMIT)
 
     with failing(cluster, [0], signal.SIGSTOP):
         eventually(lambda: KengerClient(cluster.urls[1:], TOKEN, 1).config.get("shop.port"), 2)
@@ -158,7 +160,7 @@ def test_after_an_outage_a_view_gets_the_current_state_although_the_first_member
 
 def test_a_master_without_threads_starts_from_a_member(cluster, monkeypatch):
     store(cluster, 1)
-    monkeypatch.setattr(_handover, "forbids_threads", lambda: True)
+    monkeypatch.setattr(handover, "forbids_threads", lambda: True)
     with failing(cluster, *OUTAGES["two frozen"]), watch(cluster) as view:
         assert view.wait().get("shop.port") == 1
         assert view.error

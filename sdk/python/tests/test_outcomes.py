@@ -18,7 +18,8 @@ from conftest import LIMIT, free_port
 from launcher import eventually
 from test_calls import Site
 
-from kengerkit import _reporter, _unreachable
+from kengerkit._calls import reporter as _reporter
+from kengerkit._calls import unreachable
 
 pytestmark = pytest.mark.xdist_group("outcomes")
 CASES = json.loads((Path(__file__).parents[2] / "contract/discovery/outcomes.json").read_text())
@@ -177,6 +178,6 @@ def test_a_view_avoids_a_node_after_a_failed_connection_within_its_version(clust
         eventually(picks, {alive, last, dead})
 
         fail_at(dead)
-        later = time.monotonic() + _unreachable.AVOIDED_FOR
-        monkeypatch.setattr(_unreachable, "time", type("Clock", (), {"monotonic": lambda: later}))
+        later = time.monotonic() + unreachable.AVOIDED_FOR
+        monkeypatch.setattr(unreachable, "time", type("Clock", (), {"monotonic": lambda: later}))
         assert [view.pick().port for _ in range(200)].count(dead) == 1

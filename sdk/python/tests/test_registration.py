@@ -16,8 +16,8 @@ from conftest import LIMIT, TOKEN, FakeRegistry, error, fake_registry
 from launcher import wait_until
 
 from kengerkit import AuthenticationError, KengerClient, ServiceRegistry
-from kengerkit._files import private_folder
-from kengerkit._processes import Processes
+from kengerkit._registration.processes import Processes
+from kengerkit._system.files import private_folder
 
 Start = Callable[..., ServiceRegistry]
 
@@ -148,7 +148,7 @@ def test_an_outage_is_logged_at_its_start_and_end_with_a_rare_reminder(registry,
 
     start(registry.url)
     assert fail((503, "no_leader"), (503, "not_ready"), (504, "outcome_unknown")) == 1
-    monkeypatch.setattr("kengerkit._retries.REMINDER_INTERVAL", 0)
+    monkeypatch.setattr("kengerkit._registration.retries.REMINDER_INTERVAL", 0)
     assert fail((503, "no_leader"), (503, "no_leader")) > 1
 
 

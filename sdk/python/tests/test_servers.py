@@ -9,7 +9,7 @@ import pytest
 from conftest import LIMIT, FakeRegistry, Serve
 from launcher import wait_until
 
-from kengerkit._signals import REPETITION
+from kengerkit._process.signals import REPETITION
 
 GUNICORN = ["gunicorn", "wsgi:app", "--bind=127.0.0.1:PORT"]
 UVICORN = ["uvicorn", "asgi:app", "--port=PORT"]

@@ -10,7 +10,8 @@ import pytest
 import requests
 from conftest import LIMIT, TOKEN, error, fake_registry, free_port, ok
 
-from kengerkit import KengerClient, ServerError, _feed, http
+from kengerkit import KengerClient, ServerError, http
+from kengerkit._views import feed as _feed
 
 #: The client's timeout. A scripted member resumes before it ends, so a client that waits gets the wrong response.
 TIMEOUT = 2 * LIMIT
@@ -136,7 +137,7 @@ def test_a_new_view_asks_all_members_if_the_first_is_late(monkeypatch):
 
 def test_a_new_view_asks_only_the_first_member_if_that_responds(registry, monkeypatch):
     monkeypatch.setattr(http, "PATIENCE_MIN", TIMEOUT)
-    monkeypatch.setattr("kengerkit._race.HEAD_START", LIMIT)
+    monkeypatch.setattr("kengerkit._transport.race.HEAD_START", LIMIT)
     with (
         scripted(FEED + b"\r\n", SNAPSHOT, TIMEOUT) as (first, _),
         KengerClient([first, registry.url], TOKEN).config.watch(),

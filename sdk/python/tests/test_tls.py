@@ -338,7 +338,7 @@ def test_a_pin_applies_through_a_proxy(
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Tunnel) as proxy:
         threading.Thread(target=proxy.serve_forever, args=(0.05,), daemon=True).start()
-        monkeypatch.setattr("kengerkit._session._is_loopback", lambda _: False)
+        monkeypatch.setattr("kengerkit._transport.session._is_loopback", lambda _: False)
         monkeypatch.setenv("no_proxy", "")
         monkeypatch.delenv("NO_PROXY", raising=False)
         monkeypatch.setenv("https_proxy", f"http://127.0.0.1:{proxy.server_port}")

@@ -1,7 +1,7 @@
 """Python SDK of Kenger: keeps a service registered, discovers others, and reads and writes replicated configuration."""
 
-from ._balancer import Node
-from ._call import Call
+from ._calls.balancer import Node
+from ._calls.call import Call
 from .client import KengerClient
 from .config_watch import ConfigUpdate, ConfigWatch
 from .discovery import Discovery

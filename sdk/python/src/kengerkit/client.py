@@ -3,10 +3,10 @@
 from typing import Callable, Optional
 from urllib.parse import quote
 
-from . import _settings
-from ._balancer import Node
-from ._cache import Cache
-from ._credentials import FilePath, Pins
+from ._calls.balancer import Node
+from ._system import settings
+from ._transport.credentials import FilePath, Pins
+from ._views.cache import Cache
 from .config import ConfigClient
 from .discovery import Discovery
 from .email import EmailClient
@@ -59,7 +59,7 @@ class KengerClient:
     @classmethod
     def from_env(cls, timeout: float = 30) -> "KengerClient":
         """Reads KENGER_ENDPOINTS and the variables for the token and TLS, as `kenger run` does."""
-        return cls(_settings.variable("KENGER_ENDPOINTS") or ENDPOINT_DEFAULT, "", timeout)
+        return cls(settings.variable("KENGER_ENDPOINTS") or ENDPOINT_DEFAULT, "", timeout)
 
     def discover(self, namespace: str, on_change: Optional[Callable[[list[Node]], object]] = None) -> Discovery:
         """Follows a namespace in a background thread, which also calls `on_change`. Keep and share the result."""

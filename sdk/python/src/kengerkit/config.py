@@ -6,8 +6,8 @@ import sys
 from collections.abc import Iterable, Mapping
 from typing import Any, Callable, Optional
 
-from ._access import Access
-from ._cache import Cache
+from ._views.access import Access
+from ._views.cache import Cache
 from .config_watch import ConfigUpdate, ConfigWatch
 from .exceptions import KengerKitError, ValidationError
 from .http import HttpClient

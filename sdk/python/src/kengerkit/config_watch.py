@@ -6,11 +6,11 @@ from functools import partial
 from typing import Any, Callable, NamedTuple, Optional
 from urllib.parse import quote
 
-from ._access import Access, CoveredValues
-from ._cache import Cache
-from ._feed import Feed, Json
-from ._snapshot import Subject
-from ._watch import Watch
+from ._views.access import Access, CoveredValues
+from ._views.cache import Cache
+from ._views.feed import Feed, Json
+from ._views.snapshot import Subject
+from ._views.watch import Watch
 from .http import HttpClient
 
 #: Lets the member leave out all other keys.

@@ -7,16 +7,16 @@ from typing import Any, Callable, NamedTuple, Optional
 
 import requests
 
-from ._balancer import Balancer, Node, parse_node
-from ._cache import Cache
-from ._call import Call, End
-from ._direct import DirectSession, Service
-from ._feed import Feed, Json
-from ._replica import Replica
-from ._reporter import Reporter, ViewState
-from ._snapshot import Subject
-from ._unreachable import Unreachable
-from ._watch import Watch
+from ._calls.balancer import Balancer, Node, parse_node
+from ._calls.call import Call, End
+from ._calls.direct import DirectSession, Service
+from ._calls.reporter import Reporter, ViewState
+from ._calls.unreachable import Unreachable
+from ._views.cache import Cache
+from ._views.feed import Feed, Json
+from ._views.replica import Replica
+from ._views.snapshot import Subject
+from ._views.watch import Watch
 from .exceptions import KengerKitError, NoNodeError, TrustError
 from .http import HttpClient
 

@@ -11,12 +11,13 @@ from typing import Any, Optional, Union
 
 import requests
 
-from . import _failures, _settings
-from ._children import never_close
-from ._credentials import Credentials, FilePath, Pins
-from ._race import race
-from ._session import Session, is_https, socket_of
-from ._tls import HEALTH_PATH, NotSentError, TlsAdapter
+from ._process.children import never_close
+from ._system import settings
+from ._transport import failures
+from ._transport.credentials import Credentials, FilePath, Pins
+from ._transport.race import race
+from ._transport.session import Session, is_https, socket_of
+from ._transport.tls import HEALTH_PATH, NotSentError, TlsAdapter
 from .exceptions import AuthenticationError, KengerKitError, NotFoundError, ServerError, TrustError, ValidationError
 
 BaseUrl = Union[str, Sequence[str]]
@@ -116,7 +117,7 @@ class HttpClient:
                 _limit_silence(response, timeout)
                 yield response
             except Exception as error:
-                _failures.reword(error, member)
+                failures.reword(error, member)
                 self._leave(member)
                 raise
 
@@ -235,7 +236,7 @@ class HttpClient:
                 if not (repeatable or _was_not_sent(error)):
                     raise
                 errors.append(error)
-                if limit != timeout and _failures.is_timeout(error):
+                if limit != timeout and failures.is_timeout(error):
                     late.add(member)
                     queue.append(member)
                 continue
@@ -271,7 +272,7 @@ class HttpClient:
             if isinstance(error, requests.exceptions.SSLError) and is_https(member):
                 self._unverified.add(member)
             if not _was_not_sent(error):
-                _failures.reword(error, member)
+                failures.reword(error, member)
             self._leave(member)
             raise
         self._unverified.discard(member)
@@ -287,7 +288,7 @@ class HttpClient:
         try:
             response = self.session.get(member + HEALTH_PATH, headers=no_token, timeout=limit, allow_redirects=False)
         except requests.RequestException as error:
-            return _failures.is_timeout(error)
+            return failures.is_timeout(error)
         return is_strict and _is_foreign(response, is_stream=False)
 
     def _prepare_session(self) -> None:
@@ -366,7 +367,7 @@ def _limit_silence(stream: requests.Response, timeout: float) -> None:
 
 
 def _member_urls(texts: Sequence[str]) -> list[str]:
-    urls = [_settings.trim(text).rstrip("/") for text in texts if text.strip()]
+    urls = [settings.trim(text).rstrip("/") for text in texts if text.strip()]
     scheme = "https" if any(map(is_https, urls)) else "http"
     # Failover finds a member by its address, and would never get past a repeated one.
     return list(dict.fromkeys(url if "://" in url else f"{scheme}://{url}" for url in urls))
@@ -374,12 +375,12 @@ def _member_urls(texts: Sequence[str]) -> list[str]:
 
 def _was_not_sent(error: requests.RequestException) -> bool:
     is_untrusted = isinstance(error, (NotSentError, TrustError))
-    return is_untrusted or _failures.is_connect_failure(error) or _is_late_handshake(error)
+    return is_untrusted or failures.is_connect_failure(error) or _is_late_handshake(error)
 
 
 def _is_late_handshake(error: requests.RequestException) -> bool:
     """Without a pin or CA file, `requests` reports it as a read timeout."""
-    return isinstance(error, (NotSentError, requests.ReadTimeout)) and _failures.is_handshake_timeout(error)
+    return isinstance(error, (NotSentError, requests.ReadTimeout)) and failures.is_handshake_timeout(error)
 
 
 def _parse(response: requests.Response) -> dict[str, Any]:

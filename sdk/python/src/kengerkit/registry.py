@@ -9,13 +9,15 @@ from typing import Any, Callable, Optional
 
 import requests
 
-from . import _address, _handover, _settings, _signals, _uwsgi
-from ._children import Caller, find_caller
-from ._hooks import HookCaller, Place, caller
-from ._keepalive import KeepAlive
-from ._listeners import listens_here
-from ._node import Node
-from ._processes import Processes
+from ._process import handover, signals, uwsgi
+from ._process.children import Caller, find_caller
+from ._registration.address import detect, detect_change
+from ._registration.hooks import HookCaller, Place, caller
+from ._registration.keepalive import KeepAlive
+from ._registration.node import Node
+from ._registration.processes import Processes
+from ._system import settings
+from ._system.listeners import listens_here
 from .client import KengerClient
 from .exceptions import KengerKitError, NotFoundError, TrustError
 
@@ -85,17 +87,17 @@ class ServiceRegistry:
         self._provisional_host = None if host or has_own_detection else self.host
         self.weight = int(_setting("WEIGHT") or 100) if weight is None else weight
         self.health_path = health_path or _setting("HEALTH_PATH") or _UnsetPath("/api/status")
-        self.heartbeat_interval = heartbeat_interval or _settings.seconds(
+        self.heartbeat_interval = heartbeat_interval or settings.seconds(
             "KENGER_REGISTRY_HEARTBEAT_INTERVAL", HEARTBEAT_INTERVAL
         )
         self.auto_deregister = auto_deregister
-        self.metadata = dict(_settings.pairs("KENGER_REGISTRY_METADATA") if metadata is None else metadata)
+        self.metadata = dict(settings.pairs("KENGER_REGISTRY_METADATA") if metadata is None else metadata)
         version = version or _setting("VERSION")
         if version:
             self.metadata["version"] = version
         self.zone = zone or _setting("ZONE")
         if drain_timeout is None:
-            drain_timeout = _settings.seconds("KENGER_REGISTRY_DRAIN_TIMEOUT", DRAIN_TIMEOUT)
+            drain_timeout = settings.seconds("KENGER_REGISTRY_DRAIN_TIMEOUT", DRAIN_TIMEOUT)
         self.drain_timeout = drain_timeout
 
         self._node = Node(client._http, self._describe)
@@ -128,8 +130,8 @@ class ServiceRegistry:
                 self.register()
             return
 
-        _handover.continue_in_workers(self._resume)
-        self._start(KeepAlive.register_for_workers if _handover.forbids_threads() else KeepAlive.begin)
+        handover.continue_in_workers(self._resume)
+        self._start(KeepAlive.register_for_workers if handover.forbids_threads() else KeepAlive.begin)
 
     def _is_helper(self) -> bool:
         """Returns whether this is a child process that leaves the registration to its parent."""
@@ -152,7 +154,7 @@ class ServiceRegistry:
 
     def _resume(self) -> None:
         """Starts in a new worker. If its master sends the heartbeats, the worker only holds its signals."""
-        is_mule = _uwsgi.module() and not _uwsgi.is_worker()
+        is_mule = uwsgi.module() and not uwsgi.is_worker()
         if self._keepalive is not None and self._keepalive.admits_worker() and not is_mule:
             self._start(KeepAlive.start)
 
@@ -160,13 +162,13 @@ class ServiceRegistry:
         keepalive = KeepAlive(self, self._node, self.heartbeat_interval, self.drain_timeout, self.auto_deregister)
         address = keepalive.address
         # A signal would wait for ever for a thread that does not run.
-        has_thread = _uwsgi.check_options(registers=True) and not _handover.forbids_threads()
-        if self.auto_deregister and has_thread and not _signals.hold_for(keepalive):
+        has_thread = uwsgi.check_options(registers=True) and not handover.forbids_threads()
+        if self.auto_deregister and has_thread and not signals.hold_for(keepalive):
             log.info("SIGTERM does not wait for %s: it was not started in the main thread", address)
         try:
             begin(keepalive)
         except Exception as error:
-            _signals.restore()
+            signals.restore()
             what = "cannot register" if isinstance(error, TrustError) else "the registry refuses"
             raise RuntimeError(f"{what} {address}: {error}") from error
         self._keepalive, self._pid = keepalive, os.getpid()
@@ -180,7 +182,7 @@ class ServiceRegistry:
         if keepalive is not None and self._pid == os.getpid():
             keepalive.stop(self._is_exiting)
             atexit.unregister(self._exit)
-            _signals.restore()
+            signals.restore()
 
     def register(self) -> bool:
         """Registers the service once, and returns whether that succeeded."""
@@ -220,7 +222,7 @@ class ServiceRegistry:
         if self._is_left_to_parent:
             return True
         is_parent = self._pid != os.getpid() and self._pid == os.getppid()
-        return self._keepalive is not None and (is_parent or self._keepalive.is_alive() or _handover.forbids_threads())
+        return self._keepalive is not None and (is_parent or self._keepalive.is_alive() or handover.forbids_threads())
 
     @property
     def is_registered(self) -> bool:
@@ -248,7 +250,7 @@ class ServiceRegistry:
         self._node.is_registered = value
 
     def _get_local_ip(self) -> str:
-        return _address.detect(self._client._http.members)
+        return detect(self._client._http.members)
 
     def _register(self) -> None:
         """The route can change while the request goes from member to member, so the address is checked afterwards."""
@@ -277,7 +279,7 @@ class ServiceRegistry:
         # By identity, because the program may have assigned the same address.
         if self.host is not self._provisional_host:
             return None
-        return _address.detect_change(self._client._http.members, self.host, int(self.port))
+        return detect_change(self._client._http.members, self.host, int(self.port))
 
     def _move_to(self, host: str) -> None:
         log.info("the service now reaches the registry from %s instead of %s", host, self.host)
@@ -320,4 +322,4 @@ _DETECTION = ServiceRegistry._get_local_ip
 
 
 def _setting(name: str) -> Optional[str]:
-    return _settings.variable(f"KENGER_REGISTRY_{name}")
+    return settings.variable(f"KENGER_REGISTRY_{name}")

@@ -66,7 +66,7 @@ monkey.patch_all()
 import os, time, kengerkit
 
 writes = []
-kengerkit._cache_file.write = lambda *_: writes.append(1) or os.read(os.pipe()[0], 1)
+kengerkit._views.cache_file.write = lambda *_: writes.append(1) or os.read(os.pipe()[0], 1)
 view = kengerkit.KengerClient.from_env().config.watch().wait()
 while not writes:
     time.sleep(0.01)

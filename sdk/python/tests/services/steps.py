@@ -53,22 +53,22 @@ def spawn_server(host, port):
 
 
 def limits(idle_timeout, delay_max, busy_divisor=100):
-    from kengerkit import _port_guard
+    from kengerkit._registration import port_guard
 
-    _port_guard.IDLE_TIMEOUT = float(idle_timeout)
-    _port_guard.BUSY_CPU_TIME = float(idle_timeout) / float(busy_divisor)
-    _port_guard.DELAY_MAX = float(delay_max)
+    port_guard.IDLE_TIMEOUT = float(idle_timeout)
+    port_guard.BUSY_CPU_TIME = float(idle_timeout) / float(busy_divisor)
+    port_guard.DELAY_MAX = float(delay_max)
 
 
 def warn_after(seconds):
-    from kengerkit import _port_guard
+    from kengerkit._registration import port_guard
 
-    _port_guard.WARN_AFTER = float(seconds)
+    port_guard.WARN_AFTER = float(seconds)
 
 
 def await_looks():
     """Waits until each registration has looked at its port several more times. It acts on a look before the next."""
-    from kengerkit._port_guard import PortGuard
+    from kengerkit._registration.port_guard import PortGuard
 
     lookers = queue.Queue()
     look = PortGuard.look
