@@ -11,6 +11,7 @@ from launcher import API_PORT, Cluster, eventually
 from outages import failing, saved, store
 
 from kengerkit import KengerClient
+from kengerkit._views import waits
 
 #: Seconds after which glibc asks the next name server.
 LOOKUP_TIMEOUT = 5
@@ -45,6 +46,10 @@ def save_and_rotate(member, members, token=TOKEN):
     with KengerClient(members, token).config.watch("shop."):
         eventually(lambda: saved(member.directory))
     store(member, 2)
+
+
+def test_the_promised_waits_leave_time_for_two_slow_lookups():
+    assert 2 * LOOKUP_TIMEOUT < waits.PATIENCE + waits.LOOKUP_ALLOWANCE < waits.READ_MAX < waits.BUDGET < 12
 
 
 @pytest.mark.parametrize("use", ["wait", "read", "callback"])

@@ -14,6 +14,7 @@ from .._system.files import is_last_resort, private_folder, temporary_directory
 from .._system.settings import trim, variable
 from .._transport.credentials import FilePath
 from .leftovers import delete_secrets_on_disk
+from .waits import OUTAGE_KNOWN_FOR
 
 log = logging.getLogger("kengerkit")
 
@@ -23,8 +24,6 @@ OFF_WORDS = (OFF, "false", "0", "no", "none", "null", "disable", "disabled")
 ON_WORDS = ("on", "true", "1", "yes", "default", "memory")
 #: A file that was last known to be current this many seconds ago is ignored, and deleted.
 AGE_MAX = 86_400
-#: Seconds for which the outage that one view has observed shortens the waits of others.
-OUTAGE_KNOWN_FOR = 30
 #: The SDK's other files in the folder have other names.
 PREFIX = "view-"
 #: A file system in memory. It outlives a process, but neither its container nor a reboot.

@@ -10,18 +10,9 @@ from . import cache_file
 from .cache import Cache, is_expired
 from .feed import Feed
 from .snapshot import Snapshot, Source, State, Subject
+from .waits import LOOKUP_ALLOWANCE, OVERRUN_MIN, PATIENCE, PATIENCE_IN_OUTAGE
 
 log = logging.getLogger("kengerkit")
-
-#: Seconds that a view waits for the current state. A failover takes up to 3, and the manual promises 5.
-PATIENCE = 4.5
-#: The same if another view has just waited in vain. Otherwise, each view of each new worker would stall its server.
-PATIENCE_IN_OUTAGE = 1.0
-#: Seconds that a view waits longer while the members may not even have been asked. A silent name server delays each
-#: lookup by 5 s, and the first request with a pin needs two.
-LOOKUP_ALLOWANCE = 6.25
-#: Only a name lookup has no timeout, and can make requests end this many seconds after their deadline.
-OVERRUN_MIN = 0.4
 
 
 class Fallback(Generic[State]):

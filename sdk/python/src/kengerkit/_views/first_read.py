@@ -3,13 +3,10 @@
 import time
 from collections.abc import Hashable
 
-#: Seconds that the reads of all views of a registry wait in vain together. The manual promises 12, and gunicorn kills
-#: a worker after 30.
-BUDGET = 11.8
-#: One view takes this share of what is left, so that the next one can still find that the registry is back.
-SHARE = 0.94
+from .waits import BUDGET, OUTAGE_KNOWN_FOR, SHARE
+
 #: Seconds from the first wait in vain until the budget is full again.
-REFILL_AFTER = 30.0
+REFILL_AFTER = OUTAGE_KNOWN_FOR
 
 #: The seconds that are left for each registry, and when they are refilled.
 _budgets: dict[Hashable, tuple[float, float]] = {}

@@ -23,6 +23,7 @@ from .first_read import FirstRead
 from .replica import Replica
 from .saver import Saver
 from .snapshot import State
+from .waits import FALLBACK_TICK, LATE_AFTER, POLL_TIMEOUT, STALE_POLL_TIMEOUT, STALE_ROUND_TIMEOUT, STALE_TIMEOUT
 
 #: Seconds before the first retry. The wait doubles with each failure, up to the maximum.
 BACKOFF_MIN = 0.05
@@ -30,17 +31,7 @@ BACKOFF_MAX = 1.0
 #: After a stream that lasted this many seconds, the wait starts at the minimum again.
 STEADY_AFTER = 5.0
 #: Without a thread, a read of the state fetches a snapshot if the last attempt is this many seconds old.
-POLL_INTERVAL = 1.0
-#: Seconds that such a read waits for a member, and that a new worker waits for its views before it serves.
-POLL_TIMEOUT = 2.0
-#: Seconds without a response after which the search for a fallback begins, and the interval of its steps.
-LATE_AFTER = 0.25
-FALLBACK_TICK = 0.05
-#: Seconds that each member gets to send a stale state. Without a thread, the search must fit into the patience.
-STALE_TIMEOUT = 3.0
-STALE_POLL_TIMEOUT = 1.0
-#: Seconds that all members get together. That ends within the patience.
-STALE_ROUND_TIMEOUT = 3.75
+POLL_INTERVAL = BACKOFF_MAX
 #: Seconds after a fork until a follower with a callback connects. A daemon first closes all its descriptors.
 RESUME_AFTER = 0.5
 #: Seconds between two looks of a wait at the follower. One without a thread advances only then.

@@ -13,10 +13,11 @@ import requests
 
 from .._transport.failures import is_denial, is_rejection
 from .cache import Cache
-from .fallback import PATIENCE, Fallback
+from .fallback import Fallback
 from .feed import Feed, Json, OtherClusterError
 from .first_read import refill_budget
 from .snapshot import Snapshot, Source, State, Subject
+from .waits import PATIENCE
 
 log = logging.getLogger("kengerkit")
 

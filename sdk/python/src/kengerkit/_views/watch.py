@@ -10,11 +10,11 @@ from typing import Any, Callable, Generic, NoReturn, Optional, TypeVar
 
 from .._process.log_locks import deferred_logging, is_called_by_sdk, may_hold_log_lock
 from .cache import OFF, Cache
-from .fallback import LOOKUP_ALLOWANCE, PATIENCE
 from .feed import Feed
 from .follower import Follower
 from .replica import Replica
 from .snapshot import State, Subject
+from .waits import LOOKUP_ALLOWANCE, PATIENCE
 
 Update = TypeVar("Update")
 Self = TypeVar("Self", bound="Watch[Any, Any]")
