@@ -227,6 +227,20 @@ async fn an_export_after_a_deletion_may_use_the_name_again() {
 }
 
 #[tokio::test]
+async fn an_export_does_not_change_with_other_objects() {
+    let cluster = site().await;
+    succeed(&cluster, "config import FILE --prefix blog.", "A=1").await;
+    succeed(&cluster, APPLY, "[route.'c.test']\nnamespace = 'blog'").await;
+    let lines = ["config export shop. --hide-secrets", "export --ns web --hide-secrets"];
+    let exports = async || [export(&cluster, lines[0]).await, export(&cluster, lines[1]).await];
+
+    let before = exports().await;
+    cluster.json("config delete blog.A").await;
+    cluster.json("route delete c.test").await;
+    assert_eq!(exports().await, before);
+}
+
+#[tokio::test]
 async fn a_handwritten_file_is_checked_once_it_was_applied() {
     let cluster = site().await;
     let import = "config import FILE --prefix shop. --overwrite";

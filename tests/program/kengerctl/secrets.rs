@@ -19,7 +19,9 @@ async fn the_mark_stays_until_a_write_removes_it() {
     succeed(&cluster, "config import FILE --overwrite", "['a.key']\ntype = 'str'\nvalue = '4'").await;
     cluster.json("config delete a.key").await;
     cluster.json(&format!("undo {}", cluster.json("history").await[0]["revision"])).await;
-    for word in ["--secret true", "--secret off", "--no-secret", "--public", "--secrets=no", "-s"] {
+    for word in
+        ["--secret true", "--secret off", "--no-secret", "--public", "--secrets=no", "-s", "-", "--no_secret"]
+    {
         assert_eq!(cluster.ctl(&format!("config set a.key {word}")).await.0, EXIT_USAGE);
     }
     assert_eq!(secrets(&cluster).await, ["a.key"]);

@@ -41,12 +41,14 @@ impl Digests {
     pub(super) async fn fetch(
         client: &Client,
         objects: &[FileObject],
+        selection: &[String],
         stale: bool,
         output: Output,
     ) -> Result<Self, CommandError> {
         let mut digests = Vec::new();
         let mut others = None;
         for mut request in requests(objects, &Self::default()) {
+            request.selection = selection.to_vec();
             request.stale = stale;
             let Some(made) = unless_older(client.file_digests(&request).await)?.flatten() else {
                 output.remark(

@@ -41,6 +41,9 @@ pub struct FileRequest {
     /// The digests that the file has from its export, in any order.
     #[schemars(length(max = FILE_MAX_DIGESTS))]
     pub digests: Vec<String>,
+    /// What the export selects: `config/PREFIX`, `KIND/`, or `KIND/NAMESPACE/`. Only for digests.
+    #[schemars(length(max = FILE_MAX_DIGESTS))]
+    pub selection: Vec<String>,
     /// Use the member's own state, which works without a leader. Only for digests.
     pub stale: bool,
 }
@@ -51,7 +54,7 @@ pub struct FileRequest {
 pub struct FileDigests {
     /// One for each object of the request.
     pub objects: Vec<String>,
-    /// Stands for all other objects. A file has it only if it keeps the digests of the objects that are removed from it.
+    /// Stands for all other selected objects. A file has it only if it keeps the digests of the objects that are removed from it.
     pub others: String,
 }
 

@@ -40,6 +40,8 @@ impl Kind for DigestKey {
 #[derive(Serialize, Deserialize)]
 struct Record {
     parts: Writes,
+    /// Begins with each [selection](FileRequest::selection) that has the object.
+    place: String,
 }
 
 impl Kind for Record {
@@ -48,7 +50,7 @@ impl Kind for Record {
     const DESCRIPTOR: Descriptor = Descriptor::new(
         Scope::Cluster,
         Visibility::Internal,
-        Quota { count: 2 * RECORDS_MAX as u64, bytes: 32 << 20 },
+        Quota { count: 2 * RECORDS_MAX as u64, bytes: 64 << 20 },
     );
 }
 
@@ -75,7 +77,12 @@ pub(crate) async fn digest(
             |object| look_up(&state, caller, object).map(|found| signer.digest(&found.known, &found.wanted));
         let objects = request.objects.iter().map(|object| digest(object).unwrap_or_default()).collect();
         let deleted = of_deleted(&state).into_iter().filter_map(|record| record.spec.decode::<Record>().ok());
-        Some(FileDigests::new(objects, signer.others(deleted.map(|record| record.parts))))
+        // Otherwise an export would change with the objects of other teams.
+        let selection: HashSet<_> = request.selection.iter().map(String::as_str).collect();
+        let is_selected = |Record { place, .. }: &Record| {
+            (0..=place.len()).filter_map(|end| place.get(..end)).any(|start| selection.contains(start))
+        };
+        Some(FileDigests::new(objects, signer.others(deleted.filter(is_selected).map(|record| record.parts))))
     }))
 }
 
@@ -112,12 +119,12 @@ pub(crate) async fn record(
 
     let mut ids = HashSet::new();
     let mut writes = Vec::new();
-    for Found { known, wanted, may_write } in
+    for Found { known, wanted, place, may_write } in
         request.objects.iter().filter_map(|it| look_up(&state, caller, it))
     {
         let parts = export.record(&known, &wanted, state.revision());
         if may_write && parts != known.recorded && ids.insert(known.id.clone()) {
-            writes.push(ResourceWrite::put(&known.id, &Record { parts }));
+            writes.push(ResourceWrite::put(&known.id, &Record { parts, place }));
         }
     }
 
@@ -131,7 +138,7 @@ pub(crate) async fn record(
 
 fn check_sizes(request: &FileRequest) -> Result<()> {
     check_size(request.objects.len(), FILE_MAX_OBJECTS, "objects")?;
-    check_size(request.digests.len(), FILE_MAX_DIGESTS, "digests")
+    check_size(request.digests.len() + request.selection.len(), FILE_MAX_DIGESTS, "digests")
 }
 
 fn key_of(state: &State) -> Option<String> {
@@ -148,18 +155,19 @@ async fn write_as_leader(api: &Api, caller: &Caller, writes: Vec<ResourceWrite>)
 struct Found {
     known: Known,
     wanted: FileObject,
+    place: String,
     may_write: bool,
 }
 
 /// Leaves out what the caller may not read, because a response would confirm a guess of it.
 fn look_up(state: &State, caller: &Caller, object: &FileObject) -> Option<Found> {
     let mut wanted = object.clone();
-    let (stored, may_write) = if object.kind == FileObject::CONFIG {
+    let (stored, place, may_write) = if object.kind == FileObject::CONFIG {
         let key: ConfigKey = object.name.parse().ok().filter(|_| caller.may_read_key(&object.name))?;
         let entry = state.config_entry(key.as_str());
         let stored = entry
             .map(|it| FileObject::entry(&key, Some(&it.value), Some(&it.description), Some(it.is_secret)));
-        (stored, caller.check_write_key(&key).is_ok())
+        (stored, key.to_string(), caller.check_write_key(&key).is_ok())
     } else {
         let key = ResourceKey { kind: object.kind.parse().ok()?, name: object.name.parse().ok()? };
         let record = state.resource_record(&key);
@@ -180,13 +188,19 @@ fn look_up(state: &State, caller: &Caller, object: &FileObject) -> Option<Found>
         if !caller.route_secrets().includes(target) {
             wanted.parts.remove(FileObject::SECRETS);
         }
-        (record.map(|record| FileObject::resource(&key, &record.spec)), may_write)
+        let place = target.map(|ns| format!("{ns}/")).unwrap_or_default();
+        (record.map(|record| FileObject::resource(&key, &record.spec)), place, may_write)
     };
 
     let id = object_id(&object.kind, &object.name);
     let stored = stored.unwrap_or_else(|| FileObject::absent(&object.kind, &object.name)).parts;
     let recorded = state.resource::<Record>(&id).map(|record| record.value.parts).unwrap_or_default();
-    Some(Found { known: Known { id, stored, recorded }, wanted, may_write })
+    Some(Found {
+        known: Known { id, stored, recorded },
+        wanted,
+        place: format!("{}/{place}", object.kind),
+        may_write,
+    })
 }
 
 fn add_authors(state: &State, caller: &Caller, conflicts: &mut [FileConflict]) {

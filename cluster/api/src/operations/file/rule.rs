@@ -52,7 +52,7 @@ impl Signer {
         Self { cluster: signer.tag(""), ..signer }
     }
 
-    /// Returns `CLUSTER-REVISION`, which stands for the objects that an export lacks. `deleted` are the records of all that do not exist.
+    /// Returns `CLUSTER-REVISION`, which stands for the objects that an export lacks. `deleted` are the records of those that do not exist.
     /// With the revision of the last one, a file tells a name that was free from one that it has added and a command has deleted.
     pub(super) fn others(&self, deleted: impl Iterator<Item = Writes>) -> String {
         let writes = deleted.flat_map(BTreeMap::into_values).filter(|write| !write.fingerprint.is_empty());

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kenger_sdk::Client;
+use kenger_types::api::FileObject;
 use kenger_types::config::{ConfigEntry, ConfigValue, ValueType, typed_value};
 use kenger_types::token::KeyPrefix;
 use kenger_types::{ConfigKey, Description, Invalid};
@@ -49,7 +50,7 @@ pub(super) async fn run(
         return Err(CommandError::NotFound(format!("there are no configuration keys {prefix}")));
     }
 
-    print(client, &entries, stale, output).await?;
+    print(client, &entries, prefix, stale, output).await?;
 
     let secrets = entries.iter().filter(|entry| entry.secret).count() as u64;
     let advice = match secrets {
@@ -67,14 +68,16 @@ pub(super) async fn run(
 pub(super) async fn print(
     client: &Client,
     entries: &[ConfigEntry],
+    prefix: &KeyPrefix,
     stale: bool,
     output: Output,
 ) -> Result<(), CommandError> {
     output
         .require_choice(entries.iter().find(|entry| entry.secret).map(|entry| format!("{:?}", entry.key)))?;
     let objects = entries.iter().map(|entry| Ok(Draft::of(entry)?.object()));
-    let digests =
-        Digests::fetch(client, &objects.collect::<Result<Vec<_>, Invalid>>()?, stale, output).await?;
+    let objects = objects.collect::<Result<Vec<_>, Invalid>>()?;
+    let selection = [format!("{}/{}", FileObject::CONFIG, prefix.as_str())];
+    let digests = Digests::fetch(client, &objects, &selection, stale, output).await?;
 
     if output.is_json() {
         let mut items = Vec::from_iter(entries.iter().map(|entry| output.conceal_entry(entry)));

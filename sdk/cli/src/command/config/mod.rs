@@ -153,10 +153,14 @@ async fn set(client: &Client, args: ConfigSetArgs, output: Output) -> Result<(),
 fn check_not_stray(word: &str, stored: &ConfigEntry, has_mark: bool) -> Result<(), CommandError> {
     let name = word.strip_prefix("--").or_else(|| word.strip_prefix('-').filter(|rest| rest.len() == 1));
     let name = name.and_then(|name| name.split('=').next()).unwrap_or_default();
-    let is_flag =
-        name.starts_with(char::is_alphabetic) && name.chars().all(|it| it.is_alphabetic() || it == '-');
+    let is_flag = name.starts_with(char::is_alphabetic)
+        && name.chars().all(|it| it.is_alphabetic() || "-_".contains(it));
     let holds_flags = stored.value.as_str().is_some_and(|text| text.is_empty() || text.starts_with('-'));
 
+    if word == "-" && (has_mark || stored.secret) {
+        let message = "- would become the value; to read standard input, write --file -, and to store a dash, add --type";
+        return Err(CommandError::Usage(message.to_owned()));
+    }
     if (is_flag && !holds_flags) || (has_mark && parse::boolean(word).is_ok()) {
         return Err(CommandError::Usage(format!(
             "{word} would become the value; to change only the mark, write --secret or --secret=false, and to store this word, add --type"
@@ -211,7 +215,7 @@ async fn list(client: &Client, key: Option<String>, stale: bool, output: Output)
     }
     let entries = &answer.data.items;
     if output.is_json() {
-        return export::print(client, entries, stale, output).await;
+        return export::print(client, entries, &KeyPrefix::ALL, stale, output).await;
     }
     output.list(entries, if_empty, || table(entries, output))
 }

@@ -22,6 +22,7 @@ impl<'a> Listing<'a> {
     pub(in crate::command) async fn new(
         client: &Client,
         listed: &'a [Resource],
+        selection: &[String],
         stale: bool,
         output: Output,
     ) -> Result<Self, CommandError> {
@@ -41,7 +42,7 @@ impl<'a> Listing<'a> {
         }
 
         let objects = Vec::from_iter(listed.iter().map(|it| FileObject::resource(&it.key(), &it.spec)));
-        Ok(Self { resources, digests: Digests::fetch(client, &objects, stale, output).await? })
+        Ok(Self { resources, digests: Digests::fetch(client, &objects, selection, stale, output).await? })
     }
 
     pub(in crate::command) fn json(&self) -> Vec<Value> {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use kenger_sdk::{Client, Consistency, Error, ResourceQuery};
 use kenger_types::api::{FileObject, ResourceBatch, ResourceBatchResult, ResourceDelete, ResourcePut};
-use kenger_types::resource::{KindName, PublicKind, Resource, ResourceKey, Scope, Spec};
+use kenger_types::resource::{KindName, PUBLIC_KINDS, PublicKind, Resource, ResourceKey, Scope, Spec};
 use kenger_types::{ErrorCode, Invalid, NamespaceName, Revision, secret};
 
 use self::diff::Diff;
@@ -40,7 +40,14 @@ pub(super) async fn export(client: &Client, args: ExportArgs, output: Output) ->
     remark_staleness(&listed, args.stale.stale, output);
     listed.data.retain(|resource| is_selected(resource, &selected));
 
-    let listing = Listing::new(client, &listed.data, args.stale.stale, output).await?;
+    let listing = Listing::new(
+        client,
+        &listed.data,
+        &selection(query.kind.as_ref(), &selected),
+        args.stale.stale,
+        output,
+    )
+    .await?;
     if output.is_json() {
         return output.answer(&listing.json(), String::new);
     }
@@ -51,6 +58,18 @@ pub(super) async fn export(client: &Client, args: ExportArgs, output: Output) ->
         output.remark(&format!("warning: `apply` reads at most {max}; export in parts with --ns"));
     }
     output.value(&(), text)
+}
+
+/// Returns the [selection](kenger_types::api::FileRequest::selection) of an export.
+fn selection(only: Option<&KindName>, namespaces: &[NamespaceName]) -> Vec<String> {
+    let kinds = PUBLIC_KINDS
+        .iter()
+        .map(|kind| kind.name)
+        .filter(|kind| only.is_none_or(|only| only.as_str() == *kind));
+    match namespaces {
+        [] => kinds.map(|kind| format!("{kind}/")).collect(),
+        _ => kinds.flat_map(|kind| namespaces.iter().map(move |ns| format!("{kind}/{ns}/"))).collect(),
+    }
 }
 
 pub(super) async fn apply(

@@ -46,7 +46,7 @@ async fn list(client: &Client, args: RouteListArgs, output: Output) -> Result<()
     let resources: Vec<_> = routes.into_values().map(|listed| listed.resource).collect();
     if output.is_json() {
         return output.answer(
-            &resource::Listing::new(client, &resources, args.stale.stale, output).await?.json(),
+            &resource::Listing::new(client, &resources, &[], args.stale.stale, output).await?.json(),
             String::new,
         );
     }
