@@ -161,7 +161,7 @@ def registry_content(member: Member) -> dict[str, Any]:
     content = {
         "resources": member.call("resource/list"),
         "tokens": by("name", member.call("token/list")),
-        "audit": by("id", member.call("audit/list?limit=1000")["entries"]),
+        "audit": by("id", member.call("audit/list?limit=1000&show_secrets=true")["entries"]),
         "ca": fetch(member.api, "/api/tls/ca").decode(),
         "acme": member.call("acme/status"),
         # The state of an unfinished order changes as soon as a leader resumes it.

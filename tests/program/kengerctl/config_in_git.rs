@@ -83,7 +83,7 @@ async fn a_django_application_gets_from_its_env_file_to_a_rotated_login() {
             .env_clear()
             .env("PATH", &path)
             .env("HOME", project.path());
-        command.env("KENGER_ENDPOINTS", cluster.api_address(1).to_string()).env("KENGER_TOKEN", TOKEN);
+        command.env("KENGER_ENDPOINTS", cluster.api_address(1)).env("KENGER_TOKEN", TOKEN);
         let output = command.env("PGHOST", database.path()).env("PGUSER", "postgres").output().unwrap();
         (output.status.code().unwrap(), text(&output.stdout) + &text(&output.stderr))
     };

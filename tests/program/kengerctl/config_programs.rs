@@ -5,7 +5,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
@@ -203,7 +203,8 @@ async fn a_last_key_that_was_deleted_meanwhile_leaves_the_file_but_an_unknown_on
 
     let write = |content: &str, age: u64| {
         fs::write(&path, content).unwrap();
-        fs::File::open(&path).unwrap().set_modified(SystemTime::now() - Duration::from_secs(age)).unwrap();
+        let file = fs::File::open(&path).unwrap();
+        file.set_modified(file.metadata().unwrap().modified().unwrap() - Duration::from_secs(age)).unwrap();
     };
     let only_deleted = r#"{"shop.password": "old"}"#;
 
