@@ -143,7 +143,10 @@ impl<'a> Export<'a> {
     pub(super) fn record(&self, known: &Known, wanted: &FileObject, revision: Revision) -> Writes {
         let mut recorded = known.recorded.clone();
         for (part, stored) in &known.stored {
-            if wanted.parts.get(part) == Some(stored) && !self.accounts_for(known, part) {
+            // The same content again must not look like the write of a name that was free at the export.
+            let is_earlier = !self.tags.contains_key(known.id.as_str())
+                && known.recorded.get(part).is_some_and(|write| Some(write.revision) <= self.others);
+            if wanted.parts.get(part) == Some(stored) && (is_earlier || !self.accounts_for(known, part)) {
                 recorded.insert(part.clone(), Write { fingerprint: stored.clone(), revision });
             }
         }
