@@ -64,7 +64,7 @@ async fn equal_queries_show_each_token_only_its_current_keys() {
 
     let mut readers = vec![(admin.clone(), "")];
     for prefix in ["a", "b"] {
-        let rights = json!({"role": "read", "read_config": [format!("consul/{prefix}")]});
+        let rights = json!({"role": "read", "read_config": [format!("consul/{prefix}/")]});
         let created: Value =
             api.post("/api/token/create", &json!({"name": prefix, "rights": rights})).await.acknowledged();
         readers.push((created["token"].as_str().unwrap().to_owned(), prefix));

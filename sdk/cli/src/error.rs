@@ -242,6 +242,8 @@ mod tests {
         let listed: Vec<u8> = EXIT_CODES
             .lines()
             .skip(1)
+            // A description that is too long for one line goes on below its text.
+            .filter(|line| !line.starts_with("      "))
             .map(|line| line.split_whitespace().next().unwrap().parse().unwrap())
             .collect();
         assert_eq!(listed, all.map(|exit| exit as u8));

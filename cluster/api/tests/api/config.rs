@@ -46,13 +46,13 @@ async fn values_are_converted_to_their_type_or_refused() {
     let deep = (0..65).fold(json!(1), |inner, _| json!([inner]));
     let long = "x".repeat(256 << 10);
     for (value, value_type, says) in [
-        (json!([1]), "str", "is text, not [1]"),
-        (Value::Null, "str", "is text, not null"),
-        (json!(1.5), "int", "an integer of 64 bits, not 1.5"),
+        (json!([1]), "str", "must be text"),
+        (Value::Null, "str", "must be text"),
+        (json!(1.5), "int", "an integer of 64 bits"),
         (json!(u64::MAX), "int", "an integer of 64 bits"),
-        (json!("five"), "float", "a number, not \"five\""),
+        (json!("five"), "float", "a number"),
         (json!("inf"), "float", "a number"),
-        (json!(1), "bool", "true or false, not 1"),
+        (json!(1), "bool", "true or false"),
         (deep, "json", "more than 64 lists and objects"),
         (json!(long), "str", "at most 262144 bytes"),
     ] {

@@ -154,9 +154,10 @@ async fn a_reader_sees_no_secret_of_a_route() {
     let spec = json!({"namespace": "web", "request_headers": {"set": {"x-key": "sesame"}}});
     let batch =
         json!({"put": [{"kind": "route", "name": "a.test", "spec": spec}], "create_namespaces": true});
-    server.post("/api/resource/batch", batch).await.data();
+    let revision = server.post("/api/resource/batch", batch).await.data()["revision"].clone();
 
-    for path in ["/ui/action?do=route&name=a.test", "/ui/history"] {
+    let change = format!("/ui/action?do=show-change&revision={revision}&show-secrets=1");
+    for path in ["/ui/action?do=route&name=a.test&show-secrets=1", &change] {
         for (viewer, sees_it) in [(ADMIN, true), ("reader", false)] {
             let html = answer(server.bare(Method::GET, path).bearer_auth(viewer)).await.text;
             assert!(
