@@ -185,6 +185,8 @@ def test_records_and_workers_of_release_0_12(lab, monkeypatch):
 
     machine.install()
     assert "v1 stays" in machine.sh(ROLLBACK)
+    # As the upgrade guide says.
+    machine.sh("kenger app restart shop")
     machine.sh(f"truncate --size 0 {STATE}/ticks")
     deploy(machine, "v2", "--now")
     assert (ticks(machine), values(machine, "KEY DEBUG")) == (["v1", "v2"], ["new"])

@@ -3,12 +3,11 @@
 //! [`service`] keeps the node registered while the program serves, which [`probe`], [`recheck`], [`listeners`] and [`traffic`] find out, at
 //! one of its [`hosts`], a [`port`] and a [`health_check`]. [`program`] starts the program and forwards [`signals`] to it, and [`shutdown`]
 //! stops its process [`tree`], also behind [`wrappers`] and a script's [`trap`]. [`standing`] notices when its version has lost. [`readiness`] informs systemd.
-//! [`short_runs`] finds the crashes that an exit code hides. [`drain`] lets a deployment cut a drain short.
+//! [`short_runs`] finds the crashes that an exit code hides.
 //! A sidecar runs only the [`service`], for a server that something else starts and stops. A worker has no service, and waits for its [`turn`].
 
 pub mod config;
 mod descendant;
-pub(crate) mod drain;
 pub(crate) mod health_check;
 mod hosts;
 mod listeners;
@@ -44,7 +43,7 @@ use tokio_util::sync::CancellationToken;
 use crate::process::signals::SAME_REQUEST;
 use crate::process::{env, exit, notify};
 use config::{PortChoice, RunConfig};
-use drain::END_DRAIN;
+pub(crate) use signals::END_DRAIN;
 use port::ProgramPort;
 use program::Program;
 use service::Service;

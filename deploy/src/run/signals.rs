@@ -9,7 +9,10 @@ use procfs::process::Status;
 use tokio::io::unix::AsyncFd;
 
 use super::descendant::has_signal;
-use super::drain::END_DRAIN;
+
+/// Lets a deployment end a drain, and has no effect at any other time. A second SIGTERM would reach the program if the drain has
+/// ended already. By default, processes ignore this signal.
+pub(crate) const END_DRAIN: Signal = Signal::SIGURG;
 
 /// Signals that programs handle, and two for `kenger run`. gunicorn starts and ends workers at SIGTTIN and SIGTTOU. Ctrl-Z (SIGTSTP) is
 /// not among them: it stops `kenger run` only, and the program continues to serve.

@@ -15,7 +15,7 @@ use super::paused::Paused;
 use super::pausing::{self, Guard};
 use super::release::{Release, Snapshot};
 use super::startup::{self, FailedStart, Failure};
-use super::{account, directories, hand_over, installed, names, one_off, repair};
+use super::{account, directories, hand_over, installed, names, one_off};
 use crate::driver::registry::Registry;
 use crate::driver::{self, Backend, Candidate, Deployment, OnFailure, Options, Pause, Tool, machines};
 use crate::machine::inventory;
@@ -242,7 +242,7 @@ impl Backend for Units<'_> {
             say(&format!("stopping {} first{plan}", other.version));
             other.unit().suspend_within(lifecycle.drain_timeout()).await?;
         }
-        repair::make_workers_take_turns(self.registry, &self.release, !is_rollback).await
+        Ok(())
     }
 
     async fn run_jobs(&mut self, interrupt: &CancellationToken) -> Result<Option<Failure>> {

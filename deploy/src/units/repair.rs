@@ -1,7 +1,6 @@
-//! Corrects the units that earlier releases have written.
+//! Migrates what earlier releases have stored only in units: variables, and links.
 
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
 use std::fs;
 use std::path::Path;
 
@@ -9,13 +8,12 @@ use super::definition::Definition;
 use super::legacy::{self, exposed_variables};
 use super::release::Release;
 use super::unit::files_in;
-use super::{environment, installed, lock, names, startup, template};
+use super::{environment, installed, lock, names, template};
 use crate::Result;
 use crate::driver::registry::Registry;
 use crate::machine::layout::{Access, Layout, failed};
 use crate::machine::systemd;
-use crate::process::terminal::{say, warn};
-use crate::run::turn;
+use crate::process::terminal::warn;
 
 /// Bounds the comparison of a directory with those beside it.
 const ENTRIES_MAX: usize = 256;
@@ -94,37 +92,6 @@ pub(super) async fn pin_links(registry: &Registry, deployed: Option<&Path>) -> R
         } else if is_current && !is_recorded {
             warn_of_links_to_siblings(&definition);
         }
-    }
-    Ok(())
-}
-
-/// Restarts the workers of releases before 0.13 that would run beside those of a `new` version, because they do not take turns.
-/// If it `waits`, their jobs have finished when this returns. Needs the application's lock.
-pub(super) async fn make_workers_take_turns(registry: &Registry, new: &Release, waits: bool) -> Result<()> {
-    for old in startup::running_beside(&new.unit()).await? {
-        let mut outdated = Vec::new();
-        for name in old.lifecycle.workers.keys().filter(|name| new.lifecycle.workers.contains_key(*name)) {
-            let unit = old.unit().worker(name);
-            let takes_turns = match unit.main_process().await?.and_then(|process| process.environ().ok()) {
-                Some(variables) => variables.contains_key(OsStr::new(turn::VARIABLE)),
-                None => fs::read_to_string(unit.file()).is_ok_and(|text| text.contains(turn::VARIABLE)),
-            };
-            outdated.extend((!takes_turns).then(|| unit.to_string()));
-        }
-        if outdated.is_empty() {
-            continue;
-        }
-
-        say(&format!(
-            "restarting the workers of {} after their jobs, so that they can hand over",
-            old.version
-        ));
-        let definition = installed::definition(&old, registry)?;
-        // A migrated record may depend on the unit that is about to be replaced.
-        old.save()?;
-        definition.install().await?;
-        let command = ["try-restart"].into_iter().chain((!waits).then_some("--no-block"));
-        systemd::systemctl(&Vec::from_iter(command.chain(outdated.iter().map(String::as_str)))).await?;
     }
     Ok(())
 }

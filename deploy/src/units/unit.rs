@@ -16,15 +16,15 @@ use crate::Result;
 use crate::machine::layout::Layout;
 use crate::machine::systemd;
 use crate::process::terminal::warn;
-use crate::run::drain;
+use crate::run::END_DRAIN;
 use crate::run::port::PortOwner;
 
 /// Interval between looks at a unit.
 pub(super) const STATE_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a command waits for a version that has lost to finish its requests.
 pub(super) const DRAIN_PATIENCE: Duration = Duration::from_secs(30);
-/// How long a program may take to exit after its drain, before a warning. Also the interval between signals.
-const SIGNAL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a program may take to exit after its drain, before a warning.
+const EXIT_PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 pub(super) struct Unit {
@@ -174,29 +174,21 @@ impl Unit {
 
     /// Waits for `stopped`, and ends the drain after `limit`. The program gets no second signal: systemd kills one that hangs.
     async fn limit_drain(&self, limit: Duration, stopped: impl Future<Output = Result<()>>) -> Result<()> {
-        let may_have_lost = matches!(self.state().await?, UnitState::Stopping);
         let mut stopped = pin!(stopped);
-        if let Ok(result) = timeout(limit + SIGNAL_INTERVAL, &mut stopped).await {
+        if let Ok(result) = timeout(limit + EXIT_PATIENCE, &mut stopped).await {
             return result;
         }
 
         warn(&format!(
             "{self} has not stopped within {limit:?}; ending its drain, and waiting for the program to exit"
         ));
-        let name = self.to_string();
-        let [pid] = systemd::properties(&name, ["MainPID"]).await?;
-        for signal in drain::signals_to_end(pid.parse().unwrap_or_default(), limit, may_have_lost) {
-            // Fails if it has just exited.
-            let _ =
-                systemd::systemctl(&["kill", "--kill-who=main", "--signal", signal.as_str(), &name]).await;
-            if let Ok(result) = timeout(SIGNAL_INTERVAL, &mut stopped).await {
-                return result;
-            }
-        }
+        // Fails if it has just exited.
+        let kill = ["kill", "--kill-who=main", "--signal", END_DRAIN.as_str(), &self.to_string()];
+        let _ = systemd::systemctl(&kill).await;
         stopped.await
     }
 
-    pub(super) async fn main_process(&self) -> Result<Option<Process>> {
+    async fn main_process(&self) -> Result<Option<Process>> {
         let [pid] = systemd::properties(&self.to_string(), ["MainPID"]).await?;
         Ok(pid.parse().ok().and_then(|pid| Process::new(pid).ok()))
     }
