@@ -2,8 +2,6 @@
 
 #![cfg(feature = "server")]
 
-#[cfg(test)]
-mod command_reference;
 mod dev;
 mod doctor;
 mod files;
@@ -344,6 +342,8 @@ fn run(cli: Cli) -> ExitCode {
 
 #[cfg(test)]
 mod tests {
+    mod command_reference;
+
     use super::*;
 
     #[test]

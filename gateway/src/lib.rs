@@ -53,13 +53,13 @@ mod sighting;
 mod sockets;
 mod tcp_keepalive;
 #[cfg(test)]
-mod testing;
+mod tests;
 
 pub use bridge::set_behind_bridge;
 pub use config::Config;
 pub use error::RunError;
 pub use gateway::{Gateway, Outcome, run};
 #[cfg(fuzzing)]
-pub use proxy::fuzzing;
+pub use proxy::tests::fuzzing;
 pub use registry_copy::RegistryCopy;
 pub use sockets::{STORED_NAME, SocketStore};

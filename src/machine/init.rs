@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use clap::Args;
 use kenger_deploy::machine::layout::{Access, Service};
-use kenger_deploy::machine::token::TokenFile;
-use kenger_deploy::machine::{inventory, network};
+use kenger_deploy::machine::network;
+use kenger_deploy::machine::token::{self, TokenFile};
 use kenger_deploy::process::terminal::say;
 use kenger_deploy::{CommandError, Result};
 use kenger_sdk::{Client, Consistency};
@@ -112,7 +112,7 @@ pub(super) async fn start_cluster(setup: &Setup<'_>) -> Result<Client> {
 pub(super) async fn start_gateway(setup: &Setup<'_>, has_certificates: bool) -> Result<()> {
     let endpoints = setup.layout.context()?.unwrap_or_default().endpoints;
     let has_changed = setup.configure_gateway(&endpoints, has_certificates)?;
-    inventory::claim_tokens(setup.layout, &setup.layout.admin()?).await;
+    token::claim_tokens(setup.layout, &setup.layout.admin()?).await;
     setup.start_gateway(has_changed).await
 }
 
@@ -127,7 +127,7 @@ async fn ensure_tokens(setup: &Setup<'_>, root: &Client) -> Result<()> {
     };
     admin.ensure(layout, root).await?;
 
-    for namespace in inventory::namespaces(layout) {
+    for namespace in token::namespaces(layout) {
         TokenFile::of_application(layout, &namespace).ensure(layout, root).await?;
     }
 

@@ -10,7 +10,7 @@ use kenger_cluster::Env;
 use kenger_deploy::machine::layout::{Layout, Service};
 use kenger_deploy::machine::network::{self, AUTO_PORTS, CLOSED};
 use kenger_deploy::machine::settings_file::SettingsFile;
-use kenger_deploy::machine::{inventory, systemd};
+use kenger_deploy::machine::{systemd, token};
 use kenger_deploy::process::terminal::{remark, say, warn};
 use kenger_deploy::{CommandError, Result, eventually};
 use kenger_sdk::{Client, NodeQuery};
@@ -89,7 +89,7 @@ async fn invite(command: &InviteCommand) -> Result<()> {
     firewall::confirm_public(&layout, address, command.yes)?;
     let invitation = create_invitation(&admin, rights.clone(), command.ttl).await?;
     open(&layout, &admin, member, api).await?;
-    inventory::claim_tokens(&layout, &admin).await;
+    token::claim_tokens(&layout, &admin).await;
 
     let roles: Vec<_> = rights.invites.iter().map(ToString::to_string).collect();
     let lifetime = text::age(command.ttl.into());

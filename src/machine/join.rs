@@ -5,10 +5,9 @@ use std::process::ExitCode;
 
 use clap::Args;
 use kenger_deploy::machine::address::source_addresses;
-use kenger_deploy::machine::inventory;
 use kenger_deploy::machine::layout::{Access, Service};
 use kenger_deploy::machine::network::{self, CLOSED};
-use kenger_deploy::machine::token::TokenFile;
+use kenger_deploy::machine::token::{self, TokenFile};
 use kenger_deploy::process::terminal::{say, warn};
 use kenger_deploy::{CommandError, Result};
 use kenger_sdk::{Client, Consistency, Endpoint};
@@ -66,7 +65,7 @@ async fn join(command: &JoinCommand, setup: &Setup<'_>) -> Result<()> {
         say("starting the member; the others must reach this machine on its API and peer ports");
         let root = setup.start_member().await?;
         // A restored cluster lacks the tokens that were issued after its backup.
-        for namespace in inventory::namespaces(layout) {
+        for namespace in token::namespaces(layout) {
             TokenFile::of_application(layout, &namespace).ensure(layout, &root).await?;
         }
         let members = root.cluster_status().await?.data.members;
@@ -81,7 +80,7 @@ async fn join(command: &JoinCommand, setup: &Setup<'_>) -> Result<()> {
         setup.start_gateway(true).await?;
     }
 
-    inventory::claim_tokens(layout, &context.client().build()?).await;
+    token::claim_tokens(layout, &context.client().build()?).await;
 
     say(&format!("This machine has joined at {}.\n", network::address(layout)));
     setup.describe()?;

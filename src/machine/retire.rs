@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use kenger_deploy::machine::layout::{Layout, Service, failed};
 use kenger_deploy::machine::settings_file::SettingsFile;
-use kenger_deploy::machine::{inventory, network, systemd};
+use kenger_deploy::machine::{network, systemd, token};
 use kenger_deploy::process::terminal::{confirm, say, warn};
 use kenger_deploy::{CommandError, Result, eventually};
 use kenger_sdk::{Client, Error, NodeQuery};
@@ -119,13 +119,13 @@ async fn retire_this(command: &RetireCommand, layout: &Layout, client: &Client) 
             ));
             confirm(action, command.yes)?;
             stop_serving().await?;
-            inventory::send_claims(layout, client, true).await?;
+            token::send_claims(layout, client, true).await?;
             return clean_up(layout).await;
         }
         status => status?.data.members,
     };
 
-    inventory::send_claims(layout, client, false).await?;
+    token::send_claims(layout, client, false).await?;
     let parts = Parts::read(client, address).await?;
     let others: Vec<_> = members.into_iter().filter(|member| !is_at(member, address)).collect();
     check_quorum(&others)?;
@@ -151,7 +151,7 @@ async fn retire_this(command: &RetireCommand, layout: &Layout, client: &Client) 
     // A cluster admin also revokes the tokens that a later invitation has replaced. On other machines, each token revokes itself.
     // Never both, because members report each use of a revoked token.
     if parts.tokens.is_empty() {
-        inventory::send_claims(layout, &client, true).await?;
+        token::send_claims(layout, &client, true).await?;
     } else {
         parts.revoke_tokens(&client).await?;
     }
@@ -283,7 +283,7 @@ async fn clean_up(layout: &Layout) -> Result<()> {
     let _ = systemd::run(network::NFT, &["delete table inet kenger"]).await;
 
     let mut paths: Vec<_> =
-        inventory::namespaces(layout).iter().map(|namespace| layout.app_token(namespace)).collect();
+        token::namespaces(layout).iter().map(|namespace| layout.app_token(namespace)).collect();
     for service in [Service::Member, Service::Gateway] {
         // The directory itself may be a mount point.
         paths.extend(

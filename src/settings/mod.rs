@@ -16,8 +16,6 @@ mod log;
 mod member;
 mod program;
 mod reader;
-#[cfg(test)]
-mod reference;
 mod run;
 
 pub(crate) use arguments::Arguments;
@@ -27,3 +25,8 @@ pub(crate) use member::{Discovery, Member, PEER_SECRET_BYTES, ServeConfig};
 pub(crate) use program::Loaded;
 pub(crate) use reader::setting::Setting;
 pub(crate) use run::Run;
+
+#[cfg(test)]
+mod tests {
+    mod reference;
+}

@@ -64,7 +64,7 @@ macro_rules! say {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::source::read_literals;
+    use crate::tests::read_literals;
 
     #[test]
     fn the_first_known_language_of_the_browser_is_used() {

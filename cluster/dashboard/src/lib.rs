@@ -38,7 +38,7 @@ mod rollout;
 mod search;
 mod services;
 #[cfg(test)]
-mod source;
+mod tests;
 mod tiles;
 mod tokens;
 mod traffic;

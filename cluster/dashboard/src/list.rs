@@ -177,7 +177,7 @@ mod tests {
 
         let (_, rule) = include_str!("page.css").split_once(".search input { width: ").unwrap();
         let width_rem: usize = rule.split_once("rem").unwrap().0.parse().unwrap();
-        for hint in crate::source::read_literals("src", "search_hint: ") {
+        for hint in crate::tests::read_literals("src", "search_hint: ") {
             assert!(hint.chars().count() * CHAR_PX + PADDING_PX <= width_rem * REM_PX, "{hint}");
         }
     }

@@ -182,12 +182,12 @@ fn reason(error: &io::Error) -> String {
 
 /// Returns a sample for the golden files.
 #[cfg(test)]
-pub(crate) fn sample() -> crate::codec::golden::Sample {
+pub(crate) fn sample() -> crate::codec::tests::golden::Sample {
     let head = BackupHead {
         cluster: ClusterId(6 << 90),
         member: MemberId(2),
         written_at_ms: 1_700_000_000_123,
         release: "0.2.0".to_owned(),
     };
-    crate::codec::golden::Sample::new("backup_head", Kind::BackupHead, &head)
+    crate::codec::tests::golden::Sample::new("backup_head", Kind::BackupHead, &head)
 }

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use super::schedule::Schedule;
 use super::seed::Seed;
 use super::{Backup, BackupFile, BackupHead, Survivor, restore};
-use crate::codec::golden::address;
+use crate::codec::tests::golden::address;
 use crate::config::StoreKind;
 use crate::env::{Disk, DiskFile, DiskLock, Env, NativeDisk, WallClock, Workers};
 

@@ -22,14 +22,12 @@
 //!   leave a state that the old release could have produced.
 //! - **Never** change the type or the order of released fields, and never remove a released field.
 //!
-//! The tests in `codec/golden.rs` compare the bytes of each kind with files in `tests/golden`, one for each
+//! The tests in `codec/tests/golden.rs` compare the bytes of each kind with files in `tests/golden`, one for each
 //! schema. `KENGER_GOLDEN=write cargo test -p kenger-cluster golden` rewrites the file of the schema
 //! that is not released yet. Files of released schemas never change.
 
 mod envelope;
 mod error;
-#[cfg(test)]
-pub(crate) mod golden;
 mod kind;
 mod stream;
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Damaged, unknown and oversized messages are refused before their payload is decoded.
 
+pub(crate) mod golden;
+
 use std::collections::BTreeMap;
 use std::io;
 

@@ -90,7 +90,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::codec::golden::vote;
+    use crate::codec::tests::golden::vote;
     use crate::env::Env;
 
     #[tokio::test]

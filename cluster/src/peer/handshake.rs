@@ -282,8 +282,8 @@ pub(super) fn denied(reason: String) -> io::Error {
 
 /// Returns one of each frame, for the golden bytes.
 #[cfg(test)]
-pub(super) fn samples() -> Vec<crate::codec::golden::Sample> {
-    use crate::codec::golden::{Sample, assert_complete};
+pub(super) fn samples() -> Vec<crate::codec::tests::golden::Sample> {
+    use crate::codec::tests::golden::{Sample, assert_complete};
 
     let identity = PeerIdentity {
         cluster: Some(ClusterId(6 << 90)),

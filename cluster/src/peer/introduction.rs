@@ -72,11 +72,11 @@ pub(super) async fn answer(
 
 /// Returns one of each frame, for the golden bytes.
 #[cfg(test)]
-pub(super) fn samples() -> Vec<crate::codec::golden::Sample> {
+pub(super) fn samples() -> Vec<crate::codec::tests::golden::Sample> {
     use kenger_types::{ClusterId, MemberId};
 
     use super::starts::tests::sample;
-    use crate::codec::golden::{Sample, assert_complete};
+    use crate::codec::tests::golden::{Sample, assert_complete};
 
     let remembered = sample();
     let (start, position) = (remembered.start, remembered.position);

@@ -127,8 +127,8 @@ where
 
 /// Returns one of each frame, for the golden bytes.
 #[cfg(test)]
-pub(super) fn samples() -> Vec<crate::codec::golden::Sample> {
-    use crate::codec::golden::{Sample, assert_complete};
+pub(super) fn samples() -> Vec<crate::codec::tests::golden::Sample> {
+    use crate::codec::tests::golden::{Sample, assert_complete};
 
     let id = kenger_types::MemberId(2);
     let outline = ClusterOutline {

@@ -18,8 +18,6 @@ mod addresses;
 mod connection;
 mod frame;
 mod gate;
-#[cfg(test)]
-mod golden;
 mod handshake;
 mod identity;
 mod introduction;
@@ -39,7 +37,7 @@ mod vitals;
 mod window;
 
 #[cfg(test)]
-pub(crate) use {golden::samples, raft_message::AppendResponse};
+pub(crate) use {raft_message::AppendResponse, tests::golden::samples};
 
 pub(crate) use connection::{CallError, PendingAnswer};
 pub(crate) use handshake::{Denial, End, Hello, Purpose};

@@ -85,7 +85,7 @@ impl From<AppendResult<TypeConfig>> for AppendResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::golden::vote;
+    use crate::codec::tests::golden::vote;
     use crate::codec::{HEADER_BYTES, Kind, decode, encode};
     use crate::storage::Position;
 

@@ -1,5 +1,7 @@
 //! Tests connections over real sockets.
 
+pub(super) mod golden;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

@@ -132,7 +132,7 @@ mod tests {
     use openraft::storage::RaftLogStorage;
 
     use super::*;
-    use crate::codec::golden::vote;
+    use crate::codec::tests::golden::vote;
     use crate::config::StoreKind;
     use crate::storage;
 

@@ -1,16 +1,12 @@
-//! Tells the cluster what it needs once this machine is lost: the settings of its applications, and which tokens it has.
-
-use std::fs;
+//! Tells the cluster what it needs once this machine is lost: the settings of its applications.
 
 use kenger_sdk::Client;
 use kenger_types::NamespaceName;
-use kenger_types::inventory::{CommandRecord, DeploymentRecord, SettingsDifference, TokenClaim};
+use kenger_types::inventory::{CommandRecord, DeploymentRecord, SettingsDifference};
 use kengerctl::shared::retry_on_conflict;
 
-use super::layout::{Layout, Service};
-use super::network;
-use super::settings_file::SettingsFile;
-use super::token::{client_with, is_rejected};
+use super::layout::Layout;
+use super::token::claim_tokens;
 use crate::process::terminal::warn;
 use crate::{CommandError, Result};
 
@@ -48,38 +44,6 @@ pub fn describe(difference: &SettingsDifference) -> Option<String> {
 pub async fn forget(client: &Client, namespace: &NamespaceName) {
     let record = CommandRecord::new(namespace.clone(), [].into());
     warn_of_failure("backups will keep its command", client.record_command(&record).await);
-}
-
-pub async fn claim_tokens(layout: &Layout, cluster: &Client) {
-    warn_of_failure(
-        "`kenger retire ADDRESS` may miss this machine's tokens",
-        send_claims(layout, cluster, false).await,
-    );
-}
-
-/// Claims or revokes each valid token of this machine. That of its context is the last, so that a command can be repeated.
-pub async fn send_claims(layout: &Layout, cluster: &Client, revoke: bool) -> Result<()> {
-    let gateway = SettingsFile::open(layout, Service::Gateway)?.get("name").map(str::parse).transpose()?;
-    let mut tokens: Vec<_> =
-        namespaces(layout).iter().map(|namespace| (layout.app_token(namespace), None)).collect();
-    tokens.extend([(layout.token(Service::Gateway), gateway), (layout.admin_token(), None)]);
-
-    for (path, gateway) in tokens.into_iter().filter(|(path, _)| path.exists()) {
-        let mut claim = TokenClaim::new(network::address(layout).to_string().parse()?);
-        claim.gateway = gateway;
-        claim.revoke = revoke;
-        match client_with(cluster, &path)?.claim_token(&claim).await {
-            Err(error) if !is_rejected(&error) => return Err(error.into()),
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-/// Returns the namespaces for whose applications this machine has a token.
-pub fn namespaces(layout: &Layout) -> Vec<NamespaceName> {
-    let files = fs::read_dir(layout.app_file("")).into_iter().flatten().flatten();
-    files.filter_map(|file| file.file_name().to_str()?.strip_suffix(".token")?.parse().ok()).collect()
 }
 
 fn warn_of_failure(consequence: &str, result: Result<(), impl Into<CommandError>>) {

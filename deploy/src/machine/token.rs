@@ -1,13 +1,18 @@
-//! Issues the tokens of this machine, and keeps them in files.
+//! Issues the tokens of this machine, keeps them in files, and tells the cluster whose they are.
+
+use std::fs;
 
 use kenger_sdk::{Client, Consistency};
+use kenger_types::inventory::TokenClaim;
 use kenger_types::token::{Rights, TokenCreate, TokenName};
 use kenger_types::{ErrorCode, NamespaceName};
 
-use super::inventory;
-use super::layout::{Access, Layout};
+use super::layout::{Access, Layout, Service};
+use super::network;
+use super::settings_file::SettingsFile;
 use crate::Result;
 use crate::process::env;
+use crate::process::terminal::warn;
 
 /// A token of this machine, and the file that keeps it.
 pub struct TokenFile<'a> {
@@ -41,9 +46,40 @@ impl<'a> TokenFile<'a> {
         let name = TokenName::for_machine(self.purpose, &env::host_name(), env::random_u128());
         let created = admin.create_token(&TokenCreate::new(name, self.rights)).await?;
         layout.write(&self.path, &format!("{}\n", created.token), self.access)?;
-        inventory::claim_tokens(layout, admin).await;
+        claim_tokens(layout, admin).await;
         Ok(())
     }
+}
+
+pub async fn claim_tokens(layout: &Layout, cluster: &Client) {
+    if let Err(error) = send_claims(layout, cluster, false).await {
+        warn(&format!("`kenger retire ADDRESS` may miss this machine's tokens: {}", error.describe().0));
+    }
+}
+
+/// Claims or revokes each valid token of this machine. That of its context is the last, so that a command can be repeated.
+pub async fn send_claims(layout: &Layout, cluster: &Client, revoke: bool) -> Result<()> {
+    let gateway = SettingsFile::open(layout, Service::Gateway)?.get("name").map(str::parse).transpose()?;
+    let mut tokens: Vec<_> =
+        namespaces(layout).iter().map(|namespace| (layout.app_token(namespace), None)).collect();
+    tokens.extend([(layout.token(Service::Gateway), gateway), (layout.admin_token(), None)]);
+
+    for (path, gateway) in tokens.into_iter().filter(|(path, _)| path.exists()) {
+        let mut claim = TokenClaim::new(network::address(layout).to_string().parse()?);
+        claim.gateway = gateway;
+        claim.revoke = revoke;
+        match client_with(cluster, &path)?.claim_token(&claim).await {
+            Err(error) if !is_rejected(&error) => return Err(error.into()),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Returns the namespaces for whose applications this machine has a token.
+pub fn namespaces(layout: &Layout) -> Vec<NamespaceName> {
+    let files = fs::read_dir(layout.app_file("")).into_iter().flatten().flatten();
+    files.filter_map(|file| file.file_name().to_str()?.strip_suffix(".token")?.parse().ok()).collect()
 }
 
 /// Returns a client of the same members with another token.

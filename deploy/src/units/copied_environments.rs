@@ -115,7 +115,7 @@ fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::units::test_tree::TestTree;
+    use crate::units::tests::TestTree;
 
     #[test]
     fn only_the_directory_of_another_version_counts() {

@@ -8,6 +8,7 @@ use kenger_types::{Invalid, parse};
 use super::names;
 use crate::machine::layout::{Access, Layout};
 
+pub(super) const ENV: &str = "/usr/bin/env";
 /// Precedes the name of a variable that [affects the loader](Variable::affects_loader) until the application's program starts.
 const INERT_PREFIX: &str = "_KENGER_APP_";
 

@@ -142,7 +142,7 @@ pub(super) fn inherited_program(old: &Definition, new: &Definition) -> Option<St
 mod tests {
     use super::*;
     use crate::units::environment::Variable;
-    use crate::units::test_tree::TestTree;
+    use crate::units::tests::TestTree;
 
     fn with_program(tree: &TestTree, directory: &str, program: &str) -> Definition {
         let mut definition = Definition::example(&tree.path(directory));

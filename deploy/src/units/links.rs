@@ -210,7 +210,7 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
-    use crate::units::test_tree::TestTree;
+    use crate::units::tests::TestTree;
 
     const LINK: &str = "/srv/shop/current";
 

@@ -5,9 +5,9 @@
 //! A failure after the old version was stopped leaves the deployment [`paused`].
 //!
 //! Modules use each other in one direction: [`files`], [`lifecycle`], [`links`], [`names`], [`python`] ← [`environment`], [`resolve`],
-//! [`unit`](mod@unit) ← [`env_files`], [`expansion`], [`program`], [`recovery`] ← [`definition`] ← [`account`], [`diagnosis`],
+//! [`unit`](mod@unit) ← [`env_files`], [`program`], [`recovery`] ← [`definition`] ← [`account`], [`diagnosis`],
 //! [`directories`], [`pinning`], [`release`], [`variables`] ← [`paused`] ← [`attempt`], [`copied_environments`], [`history`],
-//! [`link_warnings`], [`template`] ← [`interpreters`], [`legacy`] ← [`cleanup`], [`installed`], [`startup`] ← [`hand_over`], [`pausing`], [`turn`] ←
+//! [`link_warnings`], [`template`] ← [`interpreters`] ← [`cleanup`], [`installed`], [`startup`] ← [`hand_over`], [`pausing`], [`turn`] ←
 //! [`one_off`], [`repair`], [`settings`] ← [`backend`] ← [`resumption`], [`rollback`] ← [`app`].
 //! The [`driver`] has the sequence of a deployment, and [`backend`] is its back end.
 
@@ -27,7 +27,6 @@ mod hand_over;
 mod history;
 mod installed;
 mod interpreters;
-mod legacy;
 mod lifecycle;
 mod link_warnings;
 mod links;
@@ -48,7 +47,7 @@ mod settings;
 mod startup;
 mod template;
 #[cfg(test)]
-mod test_tree;
+mod tests;
 mod turn;
 mod unit;
 mod variables;

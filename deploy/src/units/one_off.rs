@@ -9,9 +9,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::definition::Definition;
 use super::environment;
+use super::environment::ENV;
 use super::lifecycle::SHELL;
 use super::startup::Failure;
-use super::template::ENV;
 use super::unit::{STATE_INTERVAL, Unit};
 use crate::Result;
 use crate::machine::systemd;

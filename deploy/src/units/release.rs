@@ -1,5 +1,7 @@
 //! The versions that were deployed on this machine, for rollbacks.
 
+pub(super) mod legacy;
+
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -10,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::definition::{Definition, Invocation};
 use super::files::Files;
 use super::lifecycle::Lifecycle;
+use super::names;
 use super::unit::{Unit, files_in};
-use super::{legacy, names};
 use crate::Result;
 use crate::machine::layout::{Access, Layout, failed};
 use crate::machine::systemd;

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::Path;
 
 use super::definition::Definition;
-use super::legacy::{self, exposed_variables};
 use super::release::Release;
+use super::release::legacy::{self, exposed_variables};
 use super::unit::files_in;
 use super::{environment, installed, lock, names, template};
 use crate::Result;

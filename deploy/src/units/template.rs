@@ -7,7 +7,7 @@ use std::time::Duration;
 use kenger_types::NamespaceName;
 
 use super::definition::Definition;
-use super::environment::{self, Variable};
+use super::environment::{self, ENV, Variable};
 use super::lifecycle::SHELL;
 use super::names;
 use super::paused::Paused;
@@ -28,7 +28,6 @@ const STOP_MARGIN: Duration = Duration::from_secs(10);
 /// The hooks run as root, so they must not search the application's `PATH`.
 const SYSTEMCTL: &str = "/bin/systemctl";
 const SYSTEMD_RUN: &str = "/usr/bin/systemd-run";
-pub(super) const ENV: &str = "/usr/bin/env";
 const RESTART: &str = "Restart=always\nRestartSec=1\n";
 /// Without a program, the unit only starts and stops the workers.
 const WORKERS_ONLY: &str = "Type=oneshot\nRemainAfterExit=yes\nExecStart=/bin/true\n";

@@ -144,7 +144,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::testing::{node, snapshot};
+    use crate::tests::{node, snapshot};
 
     fn cached() -> Cached {
         let snapshot = snapshot(10, &["demo"], vec![node("demo", 1, 100)]);

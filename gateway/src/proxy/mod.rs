@@ -19,9 +19,6 @@ mod dispatch;
 mod error;
 mod exchange;
 mod frame;
-#[cfg(any(test, fuzzing))]
-#[cfg_attr(test, allow(unreachable_pub, reason = "fuzz targets use it"))]
-pub mod fuzzing;
 mod gzip;
 mod http2;
 mod message;
@@ -39,3 +36,9 @@ pub(crate) use http2::head::to_request as to_http2_request;
 pub(crate) use message::{Body, Forwarded, Peer, ResponseReader, ResponseRules, request_id};
 pub(crate) use spool::Storage;
 pub(crate) use worker::{ListenerSetup, WorkerSetup};
+
+#[cfg(any(test, fuzzing))]
+#[cfg_attr(test, allow(unreachable_pub, reason = "fuzz targets use it"))]
+pub mod tests {
+    pub mod fuzzing;
+}

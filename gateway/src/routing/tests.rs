@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::config::HealthConfig;
-use crate::testing::{change, deleted, namespace, node, put, snapshot};
+use crate::tests::{change, deleted, namespace, node, put, snapshot};
 
 mod affinity;
 mod doubts;

@@ -127,10 +127,10 @@ impl KnownPeers {
 
 /// Returns a stored list, for the golden bytes.
 #[cfg(test)]
-pub(crate) fn samples() -> Vec<crate::codec::golden::Sample> {
+pub(crate) fn samples() -> Vec<crate::codec::tests::golden::Sample> {
     let remembered = super::tests::sample();
     let peers = vec![StoredPeer { member: MemberId(3), incarnation: Incarnation(5 << 90), remembered }];
-    vec![crate::codec::golden::Sample::new("known_peers", Kind::KnownPeers, &peers)]
+    vec![crate::codec::tests::golden::Sample::new("known_peers", Kind::KnownPeers, &peers)]
 }
 
 fn encode<'a>(peers: impl Iterator<Item = &'a StoredPeer>) -> io::Result<Vec<u8>> {

@@ -18,7 +18,7 @@ use crate::storage::{Opened, open};
 
 /// Returns the memory of a member, for the golden bytes.
 pub(crate) fn sample() -> Remembered {
-    use crate::codec::golden::{log_id, vote};
+    use crate::codec::tests::golden::{log_id, vote};
     let position = Position { vote: Some(vote(9, 3)), committed: Some(log_id(9, 3, 1_000)) };
     Remembered { start: StartId(7 << 90), position }
 }

@@ -1,8 +1,6 @@
 //! Storage engines behind one narrow trait.
 
 mod log_engine;
-#[cfg(test)]
-pub(super) mod memory;
 mod redb;
 mod sled;
 mod sled_pack;

@@ -24,9 +24,9 @@ impl SnapshotPointer {
 
 /// Samples for the golden files.
 #[cfg(test)]
-pub(crate) fn samples() -> [crate::codec::golden::Sample; 10] {
+pub(crate) fn samples() -> [crate::codec::tests::golden::Sample; 10] {
     use crate::codec::Kind;
-    use crate::codec::golden::{Sample, log_id};
+    use crate::codec::tests::golden::{Sample, log_id};
 
     [
         Schema::V1,

@@ -6,7 +6,7 @@ use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
 
 use super::fixtures::{Engine, append_durably, callback, log_id, padding, temp_dir, vote};
-use crate::storage::engine::memory::MemoryDisk;
+use super::memory::MemoryDisk;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_sync_acknowledges_all_waiting_appends() {

@@ -12,13 +12,13 @@ use openraft::storage::{IOFlushed, RaftLogStorage, RaftStateMachine};
 use openraft::vote::RaftVote;
 use tempfile::TempDir;
 
+use super::memory::MemoryDisk;
 use crate::config::StoreKind;
 use crate::env::DiskIo;
 use crate::error::StartError;
 use crate::raft::{ApplySink, Machine};
 use crate::raft_types::{Entry, LogId, TypeConfig, Vote};
 use crate::storage::engine::LogEngine;
-use crate::storage::engine::memory::MemoryDisk;
 use crate::storage::log::recover;
 use crate::storage::open::assemble;
 use crate::storage::{Opened, Snapshots, open};

@@ -9,6 +9,7 @@ mod fixtures;
 mod flipped_bits;
 mod kill;
 mod loop_device;
+mod memory;
 mod packs;
 mod power_cut;
 mod random;

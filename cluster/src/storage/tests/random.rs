@@ -12,12 +12,12 @@ use super::acknowledged::Acknowledged;
 use super::fixtures::{
     Engine, apply, callback, log_id, machine, namespace, needing_v5, padding, temp_dir, vote,
 };
+use super::memory::MemoryDisk;
 use crate::codec::{self, Kind};
 use crate::config::StoreKind;
 use crate::raft::Machine;
 use crate::raft_types::Entry;
 use crate::storage::Opened;
-use crate::storage::engine::memory::MemoryDisk;
 
 /// One of so many entries changes the state.
 const NAMESPACE_EVERY: u64 = 5;

@@ -5,7 +5,7 @@ use serde_json::{from_value, json};
 use sha2::{Digest, Sha256};
 
 use super::*;
-use crate::units::legacy;
+use crate::units::release::legacy;
 
 impl History {
     fn empty() -> Self {

@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 use super::*;
 use crate::units::env_files::EnvFiles;
-use crate::units::test_tree::TestTree;
+use crate::units::tests::TestTree;
 
 #[derive(Parser)]
 struct Flags {

@@ -267,7 +267,7 @@ impl CheckSchedule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::node;
+    use crate::tests::node;
 
     const SECOND: Duration = Duration::from_secs(1);
     const PLACES: usize = 8;

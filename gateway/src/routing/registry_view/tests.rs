@@ -4,7 +4,7 @@ use kenger_testkit::with;
 use kenger_types::feed::NodeCause;
 
 use super::*;
-use crate::testing::{CLUSTER, change, deleted, namespace, node, put, snapshot};
+use crate::tests::{CLUSTER, change, deleted, namespace, node, put, snapshot};
 
 fn view() -> RegistryView {
     let mut view = RegistryView::default();

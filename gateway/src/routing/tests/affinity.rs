@@ -5,7 +5,7 @@ use serde_json::json;
 use super::split::{shares, versioned};
 use super::*;
 use crate::head::{RequestHead, X_REAL_IP, fields};
-use crate::testing::rollout;
+use crate::tests::rollout;
 
 const CLIENTS: u32 = 1_000;
 

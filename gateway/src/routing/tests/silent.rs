@@ -4,7 +4,7 @@ use kenger_types::feed::NodeCause;
 use kenger_types::{ClusterId, Timestamp};
 
 use super::*;
-use crate::testing::CLUSTER;
+use crate::tests::CLUSTER;
 
 fn expired(port: u16) -> Change {
     let Change::NodeDeleted { id, ns, host, port, .. } = deleted(&node("demo", port, 100)) else { panic!() };

@@ -205,7 +205,7 @@ fn place(salt: u64, user: &[u8]) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::rollout;
+    use crate::tests::rollout;
 
     #[test]
     fn places_follow_the_contract() {

@@ -6,8 +6,9 @@ use tokio::time::sleep;
 
 use super::hooks;
 use crate::containers::container::{Container, HealthStatus};
+use crate::containers::release::docker::arguments::{LOCAL_IMAGE, UP};
 use crate::containers::release::docker::host::POLL_INTERVAL;
-use crate::containers::release::docker::service::{LOCAL_IMAGE, Service, UP, at_scale, scale};
+use crate::containers::release::docker::service::{Service, at_scale, scale};
 use crate::containers::release::records::previous::Previous;
 use crate::process::terminal::{say, warn};
 use crate::{CommandError, Result};

@@ -3,7 +3,7 @@
 use super::attempt::Attempt;
 use super::{companions, images};
 use crate::Result;
-use crate::containers::release::docker::service::LOCAL_IMAGE;
+use crate::containers::release::docker::arguments::LOCAL_IMAGE;
 use crate::containers::release::plan::step::{Action, Need};
 use crate::containers::release::project::definition::Order;
 use crate::process::terminal::say;

@@ -19,8 +19,6 @@ mod refusals;
 mod release;
 mod roles;
 mod rollback;
-#[cfg(test)]
-mod scenarios;
 mod scope;
 mod situation;
 mod steps;
@@ -38,4 +36,9 @@ pub(super) fn decide(request: &Request, snapshot: &Snapshot) -> Result<Decision>
         true => rollback::decide(&situation),
         false => Ok(Decision::Act(Box::new(release::plan(&situation)?))),
     }
+}
+
+#[cfg(test)]
+mod tests {
+    mod scenarios;
 }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use super::arguments::{LOCAL_IMAGE, UP};
 use super::host::Host;
 use super::model::Model;
-use super::service::{LOCAL_IMAGE, UP};
 use crate::Result;
 
 pub(crate) struct DryRun {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use kenger_types::ServiceVersion;
 
+use super::arguments::{LOCAL_IMAGE, NO_DEPS, UP};
 use super::dry_run::DryRun;
 use super::host::Host;
 use super::model::{Draft, Model};
@@ -16,13 +17,8 @@ use crate::containers::version;
 use crate::{CommandError, Result};
 
 const LOG_LINES: &str = "20";
-/// `COMPOSE_REMOVE_ORPHANS` would make each `up` remove containers that no plan has named.
-pub(crate) const UP: &[&str] = &["up", "--remove-orphans=false"];
-pub(crate) const NO_DEPS: &str = "--no-deps";
 /// Before this release of Compose, `--no-deps` changes a container's `config-hash`, so that the next plain `up` replaces it.
 const STABLE_HASH_SINCE: [u32; 3] = [2, 29, 3];
-/// All containers get the image that was examined, whatever the `pull_policy` is.
-pub(crate) const LOCAL_IMAGE: &[&str] = &["--no-build", "--pull=never"];
 
 #[derive(Clone)]
 pub(crate) struct Service<'a> {

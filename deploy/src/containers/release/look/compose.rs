@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::engine::Inventory;
 use crate::Result;
 use crate::containers::container::Container;
+use crate::containers::release::docker::arguments::NO_DEPS;
 use crate::containers::release::docker::dry_run::DryRun;
-use crate::containers::release::docker::service::{NO_DEPS, Service};
+use crate::containers::release::docker::service::Service;
 use crate::containers::release::snapshot::{Freshness, Instance};
 
 #[derive(Default)]

@@ -337,7 +337,7 @@ pub(super) fn is_remote_error(why: ErrorKind) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::node;
+    use crate::tests::node;
 
     fn endpoint() -> Arc<Endpoint> {
         let node = node("demo", 1, 1);

@@ -6,7 +6,7 @@ use crate::routing::nodes::endpoint::Endpoints;
 use crate::routing::tables::selection::Health;
 use crate::routing::tables::selection::Health::{Healthy, Starting, Unhealthy, Unreachable};
 use crate::routing::versions::version_traffic::VersionSlot;
-use crate::testing::node;
+use crate::tests::node;
 
 fn table(nodes: &[(u16, u16, Presence, Health)]) -> Table {
     table_with_draining(nodes, &[])

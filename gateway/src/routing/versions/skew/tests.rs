@@ -15,7 +15,7 @@ use super::{Blame, OtherVersion, Scope, SkewProtection};
 use crate::head::RequestHead;
 use crate::routing::versions::assignment::Assignment;
 use crate::routing::versions::release::Side::{self, New, Old};
-use crate::testing::rollout;
+use crate::tests::rollout;
 
 const NAVIGATION: &str = "Sec-Fetch-Dest: document|Sec-Fetch-Mode: navigate";
 const SCRIPT: &str = "Sec-Fetch-Dest: script|Sec-Fetch-Site: same-origin";

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::log_engine::{LogEngine, MetaKey};
+use crate::storage::engine::{LogEngine, MetaKey};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Content {

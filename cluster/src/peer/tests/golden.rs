@@ -15,17 +15,19 @@ use openraft::raft::{
     self, AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderRequest, VoteResponse,
 };
 
-use super::message::{
-    MemberChange, MemberReport, ProbeAnswer, Request, Response, SnapshotChunk, SnapshotHead, StateDifference,
-};
-use super::{AppendResponse, Lead, LinkFault, Vitals, VoteRequest, handshake, introduction, join, starts};
 use crate::codec::Kind;
-use crate::codec::golden::{
+use crate::codec::tests::golden::{
     Sample, address, assert_complete, commands, entry, log_id, snapshot_meta, vote, write_resources,
 };
 use crate::config::StaticMember;
 use crate::error::{MembershipError, ProposeError, ReadError};
 use crate::outcome::{Committed, HeartbeatOutcome, NodeAges};
+use crate::peer::message::{
+    MemberChange, MemberReport, ProbeAnswer, Request, Response, SnapshotChunk, SnapshotHead, StateDifference,
+};
+use crate::peer::{
+    AppendResponse, Lead, LinkFault, Vitals, VoteRequest, handshake, introduction, join, starts,
+};
 use crate::raft_types::{LogId, TypeConfig, Vote};
 use crate::review::Objection;
 use crate::trust::{SealState, TrustReport};
@@ -72,7 +74,7 @@ fn requests() -> Vec<Request> {
         Request::Heartbeats(vec![address()]),
         Request::LastHeard(vec!["shop.prod".parse().unwrap()]),
         Request::Status,
-        Request::Position(super::starts::tests::sample().position, member),
+        Request::Position(crate::peer::starts::tests::sample().position, member),
         Request::ChangeMembers(MemberChange::Promote(MemberId(3)), Actor::Unknown),
         Request::Gateways(Bytes::from_static(b"\"list\"")),
         Request::StateDiffers(StateDifference { index: 1_000, majority: Some(7 << 20) }),
@@ -264,7 +266,7 @@ fn outcomes() -> Vec<(String, Response)> {
     let digest = StateDigest { index: 1_000, revision: Revision(300), format: 2, checksum: 7 << 20 };
     let disk = DiskStatus { free_bytes: 1 << 30, total_bytes: 1 << 40, sync_micros: Some(900) };
     let with_digest = MemberReport { digest: Some(digest), disk: Some(disk), ..report() };
-    let secret = kenger_tls::SecretKeys::derive(super::tests::SECRET).id();
+    let secret = kenger_tls::SecretKeys::derive(crate::peer::tests::SECRET).id();
     let trust = Some(TrustReport { secret, has_previous_secret: true, seal: SealState::Locked });
     let of_leader = MemberReport { leader_seconds: Some(300), ..report() };
     [

@@ -31,7 +31,7 @@ use openraft::{EntryPayload, Membership};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Kind, decode, decode_stream, encode, schema_of, write_stream};
+use crate::codec::{Kind, decode, decode_stream, encode, schema_of, write_stream};
 use crate::raft_types::{MemberNode, TypeConfig};
 
 /// The schemas of all releases, with the CRC32C of their files.
@@ -67,7 +67,7 @@ impl Sample {
 
 /// Checks that there is a sample for each variant of an enum.
 pub(crate) fn assert_complete<T: DeserializeOwned + Debug>(samples: usize) {
-    let next = super::envelope::options().deserialize::<T>(&[u8::try_from(samples).unwrap()]);
+    let next = crate::codec::envelope::options().deserialize::<T>(&[u8::try_from(samples).unwrap()]);
     let reason = next.unwrap_err().to_string();
     assert!(reason.contains("variant index"), "variant {samples} has no sample: {reason}");
 }

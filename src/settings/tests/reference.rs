@@ -1,10 +1,10 @@
 //! Keeps `docs/settings.md` in agreement with the settings.
 
-use super::gateway::Gateway;
-use super::member::Member;
-use super::program::settings;
-use super::reader::setting::Setting;
-use super::run::Run;
+use crate::settings::gateway::Gateway;
+use crate::settings::member::Member;
+use crate::settings::program::settings;
+use crate::settings::reader::setting::Setting;
+use crate::settings::run::Run;
 
 /// Returns the headings and rows that the page must have.
 fn expected() -> Vec<String> {

@@ -6,16 +6,15 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use serde_json::{Map, Value, from_value, json};
 
-use super::definition::Invocation;
-use super::env_files::EnvFiles;
-use super::environment::{self, Variable};
-use super::release::Release;
-use super::template::ENV;
-use super::unit::Unit;
+use super::Release;
 use crate::Result;
+use crate::units::definition::Invocation;
+use crate::units::env_files::EnvFiles;
+use crate::units::environment::{self, ENV, Variable};
+use crate::units::unit::Unit;
 
 /// Reads the record of any release. `unit_text` returns the file of its unit.
-pub(super) fn migrate(
+pub(in crate::units) fn migrate(
     json: &[u8],
     unit_text: impl FnOnce(&Unit) -> Option<String>,
 ) -> serde_json::Result<Release> {
@@ -84,7 +83,7 @@ fn read(unit_text: &str, user: &str) -> Option<Invocation> {
 }
 
 /// Returns all variables of a version. `text` is its unit, which may not be repaired yet.
-pub(super) fn variables(unit: &Unit, text: &str) -> Result<Vec<Variable>> {
+pub(in crate::units) fn variables(unit: &Unit, text: &str) -> Result<Vec<Variable>> {
     let mut variables = environment::read_installed(&unit.environment_file())?;
     let exposed = exposed_variables(text).map_or("", |range| &text[range]);
     for assignment in words(&exposed.replace("$$", "$")).iter().skip(1) {
@@ -95,7 +94,7 @@ pub(super) fn variables(unit: &Unit, text: &str) -> Result<Vec<Variable>> {
 
 /// Finds the `env "NAME=VALUE" …` that precedes the program in a unit of release 0.4 or 0.5. Quotes within a word are escaped,
 /// so no value or argument matches these patterns.
-pub(super) fn exposed_variables(unit: &str) -> Option<Range<usize>> {
+pub(in crate::units) fn exposed_variables(unit: &str) -> Option<Range<usize>> {
     let start = ["GCONV_PATH=", "LD_"].iter().find_map(|name| unit.find(&format!("{ENV} \"{name}")))?;
     let last_space = start + unit[start..].lines().next()?.find(" \"/")?;
     Some(start..last_space + " ".len())

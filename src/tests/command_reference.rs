@@ -251,7 +251,7 @@ fn the_page_is_current() {
 #[test]
 fn the_reference_has_every_flag_of_the_help() {
     let page = page();
-    let settings = include_str!("../docs/settings.md");
+    let settings = include_str!("../../docs/settings.md");
     let section_of = |command: &Command| {
         let (_, rest) = page.split_once(&format!("# `{}`\n", full_name(command))).unwrap();
         rest.split("\n##").next().unwrap()

@@ -15,10 +15,10 @@ pub use self::grpc_health::check_grpc_health;
 pub use self::http2::check_http2_request;
 pub use self::proxy_header::check_proxy_header;
 pub use self::routes::check_routes;
-use super::message::{
+use crate::config::{ClientConfig, UpstreamConfig};
+use crate::proxy::message::{
     Body, Encoding, Forwarded, Framing, Request, ResponseRules, read_request, read_response,
 };
-use crate::config::{ClientConfig, UpstreamConfig};
 
 /// Largest head in these checks; the next gateway accepts heads that have grown on their way.
 const HEAD_BYTES_MAX: usize = 4_096;

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use serde_json::{Value, json};
 
-use super::decide;
+use crate::containers::release::decide::decide;
 use crate::containers::release::plan::step::{Step, Steps};
 use crate::containers::release::plan::{Decision, Note};
 use crate::containers::release::request::Request;
