@@ -83,7 +83,7 @@ impl Contact {
         let response = self.ask_for_hint(endpoint).await.map_err(|error| failed(root_cause(&error)))?;
 
         if matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::NOT_FOUND) {
-            return Err(failed("it is not a member of release 0.12 or later"));
+            return Err(failed("it is not a member of release 0.13 or later"));
         }
 
         let address = read_hint(response).await?;

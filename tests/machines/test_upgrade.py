@@ -58,7 +58,7 @@ def old_machine(lab, monkeypatch, release):
 
 
 def upgrade_stopped_member(machine):
-    """Takes a backup, and then the steps that the package prints over a release before 0.12."""
+    """Takes a backup, and then the steps that the package prints over a release before 0.13."""
     machine.sh(f"kengerctl backup {OLD_BACKUP}")
     machine.copy(os.environ["KENGER_TEST_DEB"], "/var/tmp/new.deb")
     assert "systemctl stop kenger-member" in machine.sh("dpkg --install /var/tmp/new.deb 2>&1", code=1)
@@ -183,7 +183,7 @@ def test_records_and_workers_of_release_0_12(lab, monkeypatch):
     linked = f"cd /srv/shop; kenger deploy linked --now --version {{}} -- env --chdir {CURRENT} python3 app.py"
     machine.sh(f"{linked.format('v1')}; {linked.format('v2')}")
 
-    machine.install()
+    upgrade_stopped_member(machine)
     assert "v1 stays" in machine.sh(ROLLBACK)
     # As the upgrade guide says.
     machine.sh("kenger app restart shop")

@@ -56,15 +56,15 @@ def test_the_package_depends_on_what_init_and_acme_need():
 @pytest.mark.parametrize(
     ("installed", "member", "is_rejected"),
     [
-        ("0.11.0-1", "active", True),
+        ("0.12.0-1", "active", True),
         ("0.9.0-1", "activating", True),
-        ("0.11.0-1", "inactive", False),
-        ("0.11.0-1", "failed", False),
-        ("0.12.0-1", "active", False),
+        ("0.12.0-1", "inactive", False),
+        ("0.12.0-1", "failed", False),
+        ("0.13.0-1", "active", False),
         ("1.0.0-1", "active", False),
     ],
 )
-def test_an_upgrade_from_before_0_12_needs_a_stopped_member(tmp_path, installed, member, is_rejected):
+def test_an_upgrade_from_before_0_13_needs_a_stopped_member(tmp_path, installed, member, is_rejected):
     run("dpkg-deb", "--control", DEB, tmp_path / "control")
     systemctl = tmp_path / "systemctl"
     systemctl.write_text(f"""#!/bin/sh

@@ -43,6 +43,6 @@ async fn a_joining_member_sends_no_token_to_a_server_that_asks_for_one() {
     let mut over_https = newcomer.command("serve");
     over_https.args(["--join", &format!("https://{}", stranger.api)]).env("KENGER_PEER_SECRET", SECRET);
     Running::start(over_https).line("waiting for the cluster");
-    newcomer.start(SECRET, Some(&stranger)).line("not a member of release 0.12");
+    newcomer.start(SECRET, Some(&stranger)).line("not a member of release 0.13");
     assert!(received.lock().unwrap().is_empty());
 }

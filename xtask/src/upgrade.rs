@@ -41,9 +41,9 @@ pub(crate) const RELEASE_0_8: &str = "033bb8b8";
 pub(crate) const RELEASE_0_9: &str = "051d1a11";
 /// Its `kenger deploy` keeps links in a command unresolved.
 pub(crate) const RELEASE_0_10: &str = "57b2208b";
-/// Its `kenger deploy` records the program's path with all links resolved. It is the last release whose members are refused.
+/// Its `kenger deploy` records the program's path with all links resolved.
 pub(crate) const RELEASE_0_11: &str = "7d04afbb";
-/// Its `kenger-release` guesses roles. It is the first release whose members are accepted.
+/// Its `kenger-release` guesses roles. It is the last release whose members are refused.
 pub(crate) const RELEASE_0_12: &str = "09d0a006";
 /// Release 0.13.
 pub(crate) const LATEST_RELEASE: &str = "56f9bf1c";
@@ -52,7 +52,7 @@ pub(crate) const SECONDS_DEFAULT: u32 = 40;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// The commit with which the members start: release 0.12 or later
+    /// The commit with which the members start: release 0.13 or later
     #[arg(long, default_value = LATEST_RELEASE, value_name = "COMMIT")]
     from: String,
     /// The time during which members are upgraded and clients work

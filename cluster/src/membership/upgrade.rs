@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::status::StatusReporter;
 use crate::leader::{FirstWrite, LeadTerm, Proposer};
-use crate::peer::{MemberReport, release_numbers};
+use crate::peer::MemberReport;
 
 /// The first release (major, minor) that understands a schema, from the floor on.
 const RELEASES: [(Schema, (u64, u64)); 3] =
@@ -29,7 +29,8 @@ const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns the newest schema that a release understands. `None` if that is below the floor, or `release` is not a version.
 fn understood_by(release: &str) -> Option<Schema> {
-    let release = release_numbers(release)?;
+    let mut numbers = release.split('.').map(str::parse);
+    let release = (numbers.next()?.ok()?, numbers.next()?.ok()?);
     RELEASES.iter().filter(|(_, first)| *first <= release).map(|(schema, _)| *schema).max()
 }
 

@@ -41,9 +41,12 @@ pub(crate) enum Purpose {
     Lease,
 }
 
-/// Every nonce begins with these bytes, and the other 16 are random. Release 0.12 refuses a peer whose nonce does not begin
-/// with `kenger 2`. The rest saves the question for this member's [release](super::release).
+/// Every nonce begins with these bytes, and the other 16 are random. A member with another prefix is too old, and is kept out as by
+/// a partition. So it can neither elect this member nor lead it, and no schema is raised with its vote.
 const NONCE_PREFIX: [u8; 16] = *b"kenger 2, v0.13+";
+
+/// What to do about a member that is too old for this one.
+pub(super) const UPGRADE_STEPS: &str = "To upgrade from a release before 0.13, stop all members, and then start all of them with the new release";
 
 /// What both sides prove in the handshake.
 pub(super) enum HandshakeKey {
@@ -87,13 +90,6 @@ pub(crate) struct Hello {
     pub(crate) to_member: MemberId,
     /// The data directory that the caller knows `to_member` by. `None` for a probe.
     pub(crate) to_incarnation: Option<Incarnation>,
-}
-
-impl Hello {
-    /// See [`Remote::may_be_too_old`].
-    pub(super) fn may_be_too_old(&self) -> bool {
-        !self.nonce.starts_with(&NONCE_PREFIX)
-    }
 }
 
 /// The answer to a [`Hello`].
@@ -166,15 +162,7 @@ enum Role {
 
 type Proof = [u8; 32];
 
-/// The member at the other end.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Remote {
-    pub(super) identity: PeerIdentity,
-    /// True if it must be asked for its [release](super::release).
-    pub(super) may_be_too_old: bool,
-}
-
-/// Makes the handshake as the caller.
+/// Makes the handshake as the caller. Returns the member at the other end.
 pub(super) async fn ask(
     env: &Env,
     key: &HandshakeKey,
@@ -182,7 +170,7 @@ pub(super) async fn ask(
     to: &PeerAddress,
     purpose: Purpose,
     (reader, writer): (&mut FrameReader, &mut FrameWriter),
-) -> io::Result<Remote> {
+) -> io::Result<PeerIdentity> {
     let (to_member, to_incarnation) = (to.member, to.incarnation);
     let hello = Hello { nonce: nonce(env), purpose, from, to_member, to_incarnation };
     let hello = frame::seal(Kind::PeerHello, &hello)?;
@@ -202,9 +190,10 @@ pub(super) async fn ask(
     if let Verdict::Refused(denial) = verdict {
         return Err(denial.into());
     }
+    check_release(challenge.identity.member, &challenge.nonce).map_err(denied)?;
     expect_identity(to, &challenge.identity)?;
     frame::open_up(reader);
-    Ok(Remote { identity: challenge.identity, may_be_too_old: !challenge.nonce.starts_with(&NONCE_PREFIX) })
+    Ok(challenge.identity)
 }
 
 fn expect_identity(to: &PeerAddress, found: &PeerIdentity) -> io::Result<()> {
@@ -246,7 +235,22 @@ pub(super) async fn answer<'a>(
             hello.from.member
         )));
     }
-    Ok(Answering { hello, reader, writer })
+
+    let answering = Answering { hello, reader, writer };
+    if let Err(reason) = check_release(answering.hello.from.member, &answering.hello.nonce) {
+        answering.refuse(reason.clone().into()).await?;
+        return Err(denied(reason));
+    }
+    Ok(answering)
+}
+
+fn check_release(member: MemberId, nonce: &[u8]) -> Result<(), String> {
+    if nonce.starts_with(&NONCE_PREFIX) {
+        return Ok(());
+    }
+
+    let own = env!("CARGO_PKG_VERSION");
+    Err(format!("member {member} is too old to share a cluster with release {own}. {UPGRADE_STEPS}"))
 }
 
 /// A connection whose peer has proved the secret, and is not accepted yet.
@@ -339,7 +343,7 @@ mod tests {
         frame::split(Box::new(near))
     }
 
-    async fn call(caller: &[u8], callee: HandshakeKey) -> io::Result<Remote> {
+    async fn call(caller: &[u8], callee: HandshakeKey) -> io::Result<PeerIdentity> {
         let (mut reader, mut writer) = connect(callee);
         let to = PeerAddress { member: IDENTITY.member, address: String::new(), incarnation: None };
         let halves = (&mut reader, &mut writer);
@@ -356,10 +360,13 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn a_nonce_has_the_prefix_that_release_0_12_requires_and_announces_a_later_release() {
-        assert!(nonce(&Env::system()).starts_with(b"kenger 2"));
-        assert!(!call(b"secret", without_tls(b"secret")).await.unwrap().may_be_too_old);
+    #[test]
+    fn only_the_nonce_of_release_0_13_or_later_is_accepted() {
+        assert_eq!(check_release(MemberId(2), &nonce(&Env::system())), Ok(()));
+        assert_eq!(check_release(MemberId(2), b"kenger 2, v0.13+0123456789abcdef"), Ok(()));
+
+        let reason = check_release(MemberId(2), b"kenger 2abcdefgh0123456789abcdef").unwrap_err();
+        assert!(reason.starts_with("member 2 is too old") && reason.contains("stop all members"), "{reason}");
     }
 
     #[tokio::test]

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::frame::{FrameReader, FrameWriter};
-use super::handshake::{self, Denial, End, Purpose, Remote};
+use super::handshake::{self, Denial, End, Purpose};
 use super::identity::{LocalIdentity, PeerAddress, PeerIdentity};
 use super::introduction;
 use super::starts::{Refusal, StartId, Starts};
@@ -47,8 +47,7 @@ pub(crate) async fn probe(
             transport.connect(&to.address, Protocol::Peer).await?;
         handshake::ask(env, &key, from, to, Purpose::Probe, (&mut reader, &mut writer)).await
     };
-    let remote = timeout(START_TIMEOUT, ask).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;
-    remote.map(|remote| remote.identity)
+    timeout(START_TIMEOUT, ask).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }
 
 /// Returns why the caller can never connect again, if another member has answered that.
@@ -70,7 +69,7 @@ impl LocalMember {
         &self,
         to: &PeerAddress,
         purpose: Purpose,
-    ) -> io::Result<(FrameReader, FrameWriter, Remote)> {
+    ) -> io::Result<(FrameReader, FrameWriter, PeerIdentity)> {
         let Channel { mut reader, mut writer, key, .. } =
             Box::pin(self.transport.connect(&to.address, Protocol::Peer)).await?;
 
@@ -96,7 +95,7 @@ impl LocalMember {
     pub(crate) async fn identity_at(&self, member: MemberId, address: &str) -> Option<PeerIdentity> {
         let to = PeerAddress { member, address: address.to_owned(), incarnation: None };
         let (_, _, remote) = timeout(START_TIMEOUT, self.connect(&to, Purpose::Probe)).await.ok()?.ok()?;
-        Some(remote.identity)
+        Some(remote)
     }
 
     /// Returns the id of the process that answers at an address. Each start of a member has its own random

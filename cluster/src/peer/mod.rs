@@ -9,7 +9,7 @@
 //! on ([`CallError::nothing_happened`]).
 //!
 //! Modules import each other in one direction: `frame`, `identity`, `raft_message` ← `handshake`, `starts` ← `vitals` ← `gate`,
-//! `message`, `introduction` ← `transport`, `window` ← `progress` ← `connection`, `local`, `addresses`, `join` ← `release` ← `peers`
+//! `message`, `introduction` ← `transport`, `window` ← `progress` ← `connection`, `local`, `addresses`, `join` ← `peers`
 //! (calls other members), `server` (responds to them).
 //!
 //! Imported by `raft`, `leader`, `membership`, `lease` and `member`.
@@ -27,7 +27,6 @@ mod message;
 mod peers;
 mod progress;
 mod raft_message;
-mod release;
 mod server;
 mod starts;
 #[cfg(test)]
@@ -51,7 +50,6 @@ pub(crate) use message::{
 };
 pub(crate) use peers::Peers;
 pub(crate) use raft_message::VoteRequest;
-pub(crate) use release::release_numbers;
 pub(crate) use server::{Admission, BoxAnswer, BoxDecision, Server, Service};
 pub(crate) use starts::{Refusal, RunningRaft, STARTS_FILE, Starts};
 pub(crate) use transport::Transport;

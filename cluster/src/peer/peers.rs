@@ -15,12 +15,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::addresses::AddressBook;
 use super::connection::{CallError, Connection, PendingAnswer};
-use super::handshake::{Purpose, denied};
+use super::handshake::Purpose;
 use super::identity::PeerAddress;
 use super::introduction;
 use super::local::LocalMember;
 use super::message::{Request, Response};
-use super::release;
 use super::vitals::LinkFault;
 use crate::config::StaticMember;
 
@@ -331,10 +330,7 @@ impl Link {
             introduction::ask_for_start(&mut reader).await?;
             self.local.stop.clone()
         } else {
-            if remote.may_be_too_old {
-                release::check(to.member, &release::ask(&self.local, to).await?).map_err(denied)?;
-            }
-            introduction::ask(&self.local.starts, &remote.identity, (&mut reader, &mut writer)).await?
+            introduction::ask(&self.local.starts, &remote, (&mut reader, &mut writer)).await?
         };
         let connection = Connection::start((reader, writer), self.purpose, &stop);
 

@@ -24,7 +24,6 @@ use super::introduction;
 use super::join::{self, JoinRequest, JoinResponse};
 use super::local::LocalMember;
 use super::message::{Request, Response, UNAWAITED_ID};
-use super::release;
 use super::starts::StartId;
 use super::transport::Channel;
 use crate::codec::Kind;
@@ -236,12 +235,7 @@ impl Server {
         let answering = timeout_at(deadline, answering).await??;
         let _proved = activity.in_use();
         self.remember(address.ip());
-        let mut admitted = self.admission.admit(&answering.hello).await;
-        if admitted.is_ok()
-            && let Err(reason) = self.check_release(&answering.hello).await
-        {
-            admitted = Err(reason.into());
-        }
+        let admitted = self.admission.admit(&answering.hello).await;
         let (hello, service) = match admitted {
             Ok(service) => (answering.accept().await?, service),
             Err(denial) => {
@@ -252,19 +246,6 @@ impl Server {
         let at_address = self.start_at_address(hello.from.member);
         let valid = introduction::answer(starts, &hello, at_address, (reader, writer)).await?;
         Ok(Admitted::Member { hello, service, valid: valid.unwrap_or_else(|| self.local.stop.child_token()) })
-    }
-
-    /// Fails if the caller's release is too old. A caller that cannot be asked passes, because a joining member knows no
-    /// addresses yet. That is safe: this member needs its own connections to be elected, and those never pass unasked.
-    async fn check_release(&self, hello: &Hello) -> Result<(), String> {
-        if !hello.may_be_too_old() || hello.purpose == handshake::Purpose::Probe {
-            return Ok(());
-        }
-        let member = hello.from.member;
-        let Some(address) = self.admission.address_of(member) else { return Ok(()) };
-
-        let to = PeerAddress { member, address, incarnation: Some(hello.from.incarnation) };
-        release::ask(&self.local, &to).await.map_or(Ok(()), |release| release::check(member, &release))
     }
 
     async fn start_at_address(&self, member: MemberId) -> Option<StartId> {

@@ -14,7 +14,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::frame::{self, FrameReader, FrameWriter};
 use super::gate::Gate;
-use super::handshake::HandshakeKey;
+use super::handshake::{HandshakeKey, UPGRADE_STEPS};
 use crate::config::MemberConfig;
 use crate::env::{BoxStream, Env};
 use crate::secret::PeerSecret;
@@ -24,9 +24,6 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Buffer beneath TLS. Without it, rustls would read a batch of entries with one system call per 4 KiB.
 const READ_BUFFER_BYTES: usize = 32 << 10;
-
-/// What to do about a member that is too old for this one.
-pub(super) const UPGRADE_STEPS: &str = "To upgrade from a release before 0.12, stop all members, and then start all of them with the new release";
 
 /// A connection before its first frame.
 pub(super) struct Channel {
@@ -78,7 +75,7 @@ impl Transport {
                     io::ErrorKind::InvalidData => "no TLS handshake",
                     _ => "the other side closed the connection",
                 };
-                let reason = format!("{reason}; is this the peer port of release 0.12 or later?");
+                let reason = format!("{reason}; is this the peer port of release 0.13 or later?");
                 tracing::debug!(address, %error, "no TLS handshake");
                 return Err(io::Error::new(error.kind(), reason));
             }

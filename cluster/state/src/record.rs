@@ -9,7 +9,7 @@ use std::sync::Arc;
 use kenger_types::api::NodeAddress;
 use kenger_types::config::{ConfigEntry, ConfigValue};
 use kenger_types::feed::NamespaceExtension;
-use kenger_types::reason::{Reason, legacy};
+use kenger_types::reason::{self, Reason};
 use kenger_types::rollout::{Rollout, RolloutState};
 use kenger_types::rollout_options::RolloutOptions;
 use kenger_types::split::OTHER_VERSIONS;
@@ -57,11 +57,10 @@ impl NamespaceRecord {
         self.rollouts.last().filter(|rollout| rollout.state.is_active())
     }
 
-    /// Returns the reason of one of the namespace's rollouts, unless it has none. Not for `apply`: each release may find other
-    /// codes for the texts of earlier ones.
+    /// Returns the reason of one of the namespace's rollouts, unless it has none.
     pub fn rollout_reason(&self, rollout: &Rollout) -> Option<Reason> {
         let coded = self.coded_reasons.get(&rollout.id).map(Arc::as_ref);
-        (!rollout.reason.is_empty()).then(|| legacy::resolve(&rollout.reason, coded))
+        (!rollout.reason.is_empty()).then(|| reason::resolve(&rollout.reason, coded))
     }
 
     /// Returns whether a version that registers gets requests by its weight alone, now or after the active rollout.

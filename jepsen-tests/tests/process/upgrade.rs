@@ -117,10 +117,10 @@ async fn a_cluster_of_the_latest_release_is_upgraded_member_by_member() {
 }
 
 #[tokio::test]
-async fn members_of_release_0_11_are_refused_until_all_are_restarted() {
-    const REFUSAL: &str = "runs release 0.11.0, which cannot share a cluster";
+async fn members_of_release_0_12_are_refused_until_all_are_restarted() {
+    const REFUSAL: &str = "is too old to share a cluster";
 
-    let Some(old) = old_kenger() else { return skip("the refusal of release 0.11", NO_OLD_BIN) };
+    let Some(old) = old_kenger() else { return skip("the refusal of release 0.12", NO_OLD_BIN) };
     let mut cluster = Cluster::start(Settings { program: Some(old.clone()), ..Settings::default() }).await;
     let mut nodes = Vec::new();
     check_all_members(&cluster, &mut nodes, "old").await;

@@ -1,7 +1,6 @@
 """The files in which views save their state."""
 
 import contextlib
-import json
 import os
 import resource
 import shutil
@@ -17,7 +16,7 @@ from launcher import Cluster, eventually
 from outages import in_memory, saved, store
 
 from kengerkit import AuthenticationError, KengerClient, KengerKitError
-from kengerkit._views import cache_file, leftovers
+from kengerkit._views import cache_file
 from kengerkit._views import saver as _saver
 from kengerkit._views.cache import Cache
 from kengerkit._views.snapshot import Snapshot, Source, Subject
@@ -297,41 +296,6 @@ def test_without_a_file_system_in_memory_the_configuration_is_not_saved(member, 
     assert values == str(STORED)
     assert warning.startswith("cannot save the configuration") and "KENGER_CACHE_DIR" in warning
     assert saved(disk) == []
-
-
-@pytest.mark.parametrize("setting", ["", "off", "elsewhere"])
-def test_the_configuration_that_release_0_12_has_saved_on_disk_is_deleted(member, disk, monkeypatch, setting):
-    def write(directory, name, first_row):
-        file = disk / directory / f"kengerkit-{os.getuid()}" / name
-        file.parent.mkdir(0o700, parents=True, exist_ok=True)
-        header = {"format": 1, "name": name, "cluster": "ours", "revision": 1, "written_at": 0}
-        file.write_text(f"{json.dumps(header)}\n{json.dumps([first_row, ['shop.password', 'hunter2']])}\n0")
-        return file
-
-    in_memory(member)
-    with monkeypatch.context() as patch:
-        patch.setenv("KENGER_CACHE_DIR", os.environ["TMPDIR"])
-        run_script(member.urls)
-    kept = [*saved(disk), write("TMPDIR", "view-nodes", {"name": "payments"}), write("elsewhere", "view-named", None)]
-    old = [
-        write("TMPDIR", "view-a", None),
-        write("TMPDIR", "view-b.new", []),
-        write("CACHE_DIRECTORY", "view-c", ["a"]),
-    ]
-
-    monkeypatch.setenv("KENGER_CACHE_DIR", setting)
-    assert run_script(member.urls, cwd=disk) == f"{STORED}\n"
-    assert [path.exists() for path in kept + old] == [True] * 3 + [False] * 3
-
-
-def test_a_file_that_the_old_version_writes_again_during_a_rollout_is_deleted_too(member, disk, monkeypatch):
-    monkeypatch.setattr(leftovers, "SEARCH_INTERVAL", 0)
-    file = disk / "CACHE_DIRECTORY" / f"kengerkit-{os.getuid()}" / "view-old"
-    file.parent.mkdir(0o700, parents=True, exist_ok=True)
-    in_memory(member)
-    with KengerClient(member.urls, TOKEN).config.watch("shop."):
-        file.write_text(f"{json.dumps({'format': 1})}\n{json.dumps([None, ['shop.password', 'hunter2']])}\n0")
-        eventually(file.exists, False)
 
 
 def test_a_disk_that_hangs_delays_no_wait_read_or_update(member, monkeypatch):

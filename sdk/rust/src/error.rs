@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use derive_more::Display;
-use kenger_types::reason::{Reason, legacy};
+use kenger_types::reason::{self, Reason};
 use kenger_types::review::Hazard;
 use kenger_types::{ApiError, ErrorCode};
 use thiserror::Error;
@@ -65,7 +65,7 @@ impl Error {
     /// [code](kenger_types::reason::code) that says more than `verbatim`, for example `token_revoked`.
     pub fn reason(&self) -> Option<Reason> {
         let Error::Refused { error, .. } = self else { return None };
-        Some(legacy::resolve(&error.message, error.coded_message.as_deref()))
+        Some(reason::resolve(&error.message, error.coded_message.as_deref()))
     }
 
     /// Returns the hazards for which a member has rejected a change, see [`Client::reviewed`](crate::Client::reviewed).

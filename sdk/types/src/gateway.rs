@@ -369,7 +369,7 @@ impl Diagnostics {
 
     /// Returns the problem of one of the gateway's nodes.
     pub fn problem(&self, node: &NodeUse) -> Option<Reason> {
-        Some(reason::legacy::resolve(node.problem.as_ref()?, self.coded_problems.get(&node.id)))
+        Some(reason::resolve(node.problem.as_ref()?, self.coded_problems.get(&node.id)))
     }
 
     /// Describes [`Diagnostics::omitted`], if the report of this gateway lacks anything.

@@ -10,15 +10,11 @@ use schemars::{JsonSchema, json_schema};
 use serde::{Deserialize, Serialize};
 
 use crate::limits::ROLLOUT_MAX_STEPS;
-use crate::reason::legacy;
 use crate::schema::describe;
 use crate::{Invalid, NamespaceName, Revision, ServiceVersion, Share, Timestamp, parse};
 
 /// The last step needs this many successful responses of the new version. If none of them failed, the failure rate is below 1%.
 pub const ANSWERS_MIN: u64 = 300;
-
-/// Follows the new version in the reason of a rollout that is [blocked for capacity](Rollout::is_blocked_for_capacity).
-pub const CAPACITY_REASON: &str = legacy::CAPACITY_TEXT;
 
 /// The [author](Rollout::by) of the rollouts that the leader starts automatically.
 pub const AUTO_ROLLOUT_AUTHOR: &str = "the auto-rollout policy";
@@ -245,15 +241,6 @@ impl Rollout {
     /// Returns true in the last step.
     pub fn is_last_step(&self) -> bool {
         self.step >= self.steps.count()
-    }
-
-    /// Returns true if the next step would give the nodes of a new version more than twice the load of the old ones. Only more
-    /// nodes, higher weights or `promote` continue such a rollout.
-    ///
-    /// Reads the text. Prefer the code [`needs_more_nodes`](crate::reason::code::needs_more_nodes) in
-    /// [`RolloutDetails`](crate::api::RolloutDetails).
-    pub fn is_blocked_for_capacity(&self) -> bool {
-        self.state == RolloutState::Blocked && legacy::is_capacity_shortage(&self.reason)
     }
 }
 

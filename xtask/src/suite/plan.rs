@@ -245,7 +245,7 @@ impl Suite {
         self.with_release("rolling upgrade", upgrade::LATEST_RELEASE, |suite| {
             suite.run_tests(rust_tests::named(tests, rust_tests::ROLLING_UPGRADE))
         });
-        self.with_release("refusal of old members", upgrade::RELEASE_0_11, |suite| {
+        self.with_release("refusal of old members", upgrade::RELEASE_0_12, |suite| {
             suite.run_tests(rust_tests::named(tests, rust_tests::OLD_MEMBERS))
         });
     }

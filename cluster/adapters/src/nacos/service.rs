@@ -173,7 +173,7 @@ impl Service {
     pub(super) fn instances(&self, view: &View) -> Result<Vec<InstanceInfo>> {
         let Some(namespace) = view.namespace(&self.located(view).ns)? else { return Ok(Vec::new()) };
         let all = listing::instances(view, namespace, |node| self.application_of(view, node));
-        // Two services share a namespace if they have first registered at the same moment, or with a member of release 0.12.
+        // Two services share a namespace if they have first registered at the same moment, or before release 0.13.
         let is_of_another = |it: &Instance<'_>| {
             it.data.nacos.as_ref().and_then(Self::of).is_some_and(|it| it.ns == self.ns && it != *self)
         };

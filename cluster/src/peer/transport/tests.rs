@@ -177,7 +177,7 @@ async fn a_failed_tls_handshake_is_not_retried_in_plaintext() {
     let (called, ()) =
         tokio::join!(caller.connect(&address, Protocol::Peer), async { drop(next(&listener).await) });
 
-    assert!(called.err().unwrap().to_string().contains("release 0.12 or later"));
+    assert!(called.err().unwrap().to_string().contains("release 0.13 or later"));
 }
 
 #[tokio::test]

@@ -85,15 +85,9 @@ impl Feed {
     /// Waits for a snapshot or a change. Fails only if the registry rejects the watch.
     pub(super) async fn next(&mut self) -> Result<Update, CommandError> {
         loop {
-            // A member of 0.12 sends all keys.
-            let prefix = &self.config_prefix;
             match self.watch.next().await {
-                WatchEvent::Snapshot(mut snapshot) => {
-                    snapshot.config.retain(|entry| entry.key.as_str().starts_with(prefix));
-                    return Ok(Update::Snapshot(snapshot));
-                }
-                WatchEvent::Change(mut event) => {
-                    event.config.retain(|change| change.key().as_str().starts_with(prefix));
+                WatchEvent::Snapshot(snapshot) => return Ok(Update::Snapshot(snapshot)),
+                WatchEvent::Change(event) => {
                     if !event.changes.is_empty() || !event.config.is_empty() {
                         return Ok(Update::Change(event));
                     }
@@ -101,7 +95,9 @@ impl Feed {
                 WatchEvent::Connected(connected) => {
                     self.reported.clear();
                     self.output.remark(&format!("watching {}", connected.endpoint));
-                    if let Some(prefixes) = self.readable_prefixes().filter(|it| !it.covers(prefix)) {
+                    if let Some(prefixes) =
+                        self.readable_prefixes().filter(|it| !it.covers(&self.config_prefix))
+                    {
                         self.output.remark(&format!(
                             "the token covers only the keys {prefixes}; others are not watched"
                         ));

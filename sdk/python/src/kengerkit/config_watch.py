@@ -83,7 +83,7 @@ def _apply(prefix: str, previous: Optional[_State], event: Json) -> _State:
     for change in changes:
         if change["type"] == "config_deleted":
             texts.pop(change["key"], None)
-        elif change["entry"]["key"].startswith(prefix):
+        else:
             texts[change["entry"]["key"]] = json.dumps(change["entry"]["value"])
     return _State(texts, previous.access)
 

@@ -16,7 +16,7 @@ use crate::{Endpoint, Error};
 pub struct ConfigQuery {
     /// Only entries whose key contains this text.
     pub key: Option<String>,
-    /// Only entries whose key starts with this text. Members of 0.12 cannot select by it.
+    /// Only entries whose key starts with this text.
     pub prefix: Option<String>,
     /// The number of the page, from 1.
     pub page: Option<u64>,

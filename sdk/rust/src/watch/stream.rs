@@ -56,7 +56,7 @@ pub struct WatchOptions {
     /// Follows the configuration instead of namespaces and nodes
     /// ([`ChangeEvent::config`](kenger_types::feed::ChangeEvent::config)). The token must be valid for it.
     pub config: bool,
-    /// Only the configuration keys that start with this text. Members of 0.12 send all keys.
+    /// Only the configuration keys that start with this text.
     pub config_prefix: String,
     /// Names a gateway, so that the registry knows who routes by the feed.
     pub gateway: Option<(ProcessId, GatewayName)>,

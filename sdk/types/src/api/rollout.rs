@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::reason::{Reason, legacy};
+use crate::reason::{self, Reason};
 use crate::rollout::{Evidence, Rollout, RolloutState};
 use crate::rollout_account::RolloutAccount;
 use crate::rollout_options::RolloutOptions;
@@ -172,13 +172,13 @@ impl RolloutDetails {
 
     /// Returns the verdict.
     pub fn verdict_reason(&self) -> Option<Reason> {
-        Some(legacy::resolve(self.verdict.as_ref()?, self.coded_verdict.as_ref()))
+        Some(reason::resolve(self.verdict.as_ref()?, self.coded_verdict.as_ref()))
     }
 
     /// Returns the reason of a listed rollout. `None` if it has none.
     pub fn reason(&self, rollout: &Rollout) -> Option<Reason> {
         let coded = self.coded_reasons.get(&rollout.id);
-        (!rollout.reason.is_empty()).then(|| legacy::resolve(&rollout.reason, coded))
+        (!rollout.reason.is_empty()).then(|| reason::resolve(&rollout.reason, coded))
     }
 }
 

@@ -10,14 +10,19 @@
 //! ```
 //!
 //! Each module uses only those before it: `value` has the type, `catalog` declares each reason and makes the functions of
-//! this module, `chinese` renders them, and [`legacy`] finds the codes for the texts of earlier releases.
+//! this module, and `chinese` renders them.
 
 mod catalog;
 mod chinese;
-pub mod legacy;
 #[cfg(test)]
 mod tests;
 mod value;
 
 pub use catalog::*;
 pub use value::{Argument, Reason};
+
+/// Returns the reason that a text field stands for: `coded` if the sender has added it, and otherwise the text with the code
+/// `verbatim`.
+pub fn resolve(text: &str, coded: Option<&Reason>) -> Reason {
+    coded.filter(|coded| coded.text() == text).cloned().unwrap_or_else(|| verbatim(text))
+}

@@ -79,22 +79,9 @@ fn no_two_files_of_the_catalog_declare_the_same_code() {
 fn only_placeholders_have_braces() {
     for entry in entries() {
         for template in [entry.english, entry.chinese] {
-            let known = |name: &str| entry.parameters.iter().any(|(known, _)| *known == name).then_some("");
+            let known = |name: &str| entry.parameters.contains(&name).then_some("");
             assert!(value::fill(template, known).is_some_and(|text| !text.contains('}')), "{template}");
         }
-    }
-}
-
-#[test]
-fn the_texts_of_releases_get_their_codes() {
-    let cases = include_str!("released.txt").split("\n\n").skip(1);
-    for case in cases {
-        let [text, code, chinese] = case.lines().collect::<Vec<_>>()[..] else { panic!("{case}") };
-        let reason = legacy::resolve(text, None);
-
-        assert_eq!(reason.text(), text);
-        assert_eq!(reason.chinese(), chinese);
-        assert!(reason.has(code), "{code}: {reason:?}");
     }
 }
 
@@ -102,19 +89,6 @@ fn the_texts_of_releases_get_their_codes() {
 fn a_code_counts_only_for_its_own_text() {
     let coded = paused("a: b");
 
-    assert_eq!(legacy::resolve("paused by a: b", Some(&coded)), coded);
-    assert_eq!(legacy::resolve("aborted by ci", Some(&coded)), aborted("ci"));
-}
-
-#[test]
-fn any_reported_text_stays_complete() {
-    for piece in ["a: ", ": 1 of 1 ; ", "returned ", " (é on ", "{}"] {
-        for count in [1, 90, 500] {
-            let text = piece.repeat(count);
-            assert_eq!(legacy::resolve(&text, None).text(), text);
-        }
-    }
-
-    let ambiguous = "a: 1 of 1 x".repeat(46) + &"; ".repeat(250);
-    assert_eq!(legacy::resolve(&ambiguous, None).text(), ambiguous);
+    assert_eq!(resolve("paused by a: b", Some(&coded)), coded);
+    assert_eq!(resolve("aborted by ci", Some(&coded)), verbatim("aborted by ci"));
 }

@@ -14,7 +14,7 @@ pub(in crate::suite) const MIXED_RELEASES: &str = "jepsen-tests::process mixed_r
 pub(in crate::suite) const ROLLING_UPGRADE: &str =
     "jepsen-tests::process upgrade::a_cluster_of_the_latest_release";
 /// A test that needs a release whose members are refused.
-pub(in crate::suite) const OLD_MEMBERS: &str = "jepsen-tests::process upgrade::members_of_release_0_11";
+pub(in crate::suite) const OLD_MEMBERS: &str = "jepsen-tests::process upgrade::members_of_release_0_12";
 /// The first entry that matches names a step which runs the test.
 const OWN_STEP: [(&str, &str); 4] = [
     (CONTAINERS, "containers"),

@@ -94,7 +94,7 @@ impl ServedNamespace {
         report.stable_health = self.version_health(&step.active.rollout.from);
         self.add_unchecked_pages(&mut report, &step.active.options.checks);
         if let Some(stop) = self.local_stop() {
-            report.set_stopped(reason::legacy::resolve(&stop.reason, stop.coded_reason.as_ref()));
+            report.set_stopped(reason::resolve(&stop.reason, stop.coded_reason.as_ref()));
         }
         Some(report)
     }

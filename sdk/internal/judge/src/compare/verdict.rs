@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kenger_types::outcome::{Counter, Counts, Outcome, latency_bound_us};
-use kenger_types::reason::{self, Reason, legacy};
+use kenger_types::reason::{self, Reason};
 use kenger_types::rollout_options::AllowedChange;
 use kenger_types::step_report::OutcomeDetail;
 
@@ -146,7 +146,7 @@ pub(crate) fn statuses(ledger: &Ledger, subject: &Subject, canary: &str, stable:
 
 /// Returns a reason from a gateway's report. Its code counts only if its text needs no [quoting](quote).
 pub(crate) fn reported(text: &str, coded: Option<&Reason>) -> Reason {
-    legacy::resolve(&quote(text), coded)
+    reason::resolve(&quote(text), coded)
 }
 
 /// Bounds a string from a gateway's report, and keeps it on one line.

@@ -354,14 +354,14 @@ fn a_step_needs_capacity_and_a_rollback_a_stable_node() {
     let mut world = world(Defect::None);
     world.canary_nodes = 2;
     expect(&mut world, 200, Blocked, "v2 needs more nodes for 50% of the requests: it has 2, and v1 10");
-    assert!(world.rollout.is_blocked_for_capacity());
+    assert!(world.rollout.reason.contains("needs more nodes"));
     world.canary_nodes = 3;
     expect(&mut world, 2, Running, "");
 
     world.stable_nodes = 0;
     world.workload.defect = Defect::Always(500);
     expect(&mut world, 20, Blocked, "v2 fails, but no node of v1 is online");
-    assert!(!world.rollout.is_blocked_for_capacity());
+    assert!(!world.rollout.reason.contains("needs more nodes"));
     world.edit_reports = |reports| reports.steps[0].1.stable_health.healthy = 1;
     expect(&mut world, 1, RolledBack, "");
 }

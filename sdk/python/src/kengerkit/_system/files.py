@@ -35,16 +35,12 @@ def is_last_resort(directory: Path) -> bool:
     return not is_named and directory in (_first_working_directory, _working_directory())
 
 
-def folder_in(parent: Path) -> Path:
-    return parent / f"kengerkit-{os.getuid()}"
-
-
 def private_folder(parent: Optional[Path]) -> Path:
     """Returns the SDK's folder in `parent`. Creates it if necessary."""
     if parent is None:
         raise FileNotFoundError("no temporary directory is writable")
 
-    folder = folder_in(parent)
+    folder = parent / f"kengerkit-{os.getuid()}"
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     if not is_private(folder.lstat()) or folder.is_symlink():
         raise PermissionError(f"{folder} belongs to another user, or others have access to it")

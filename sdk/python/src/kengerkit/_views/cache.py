@@ -13,7 +13,6 @@ from typing import Callable, Optional
 from .._system.files import is_last_resort, private_folder, temporary_directory
 from .._system.settings import trim, variable
 from .._transport.credentials import FilePath
-from .leftovers import delete_secrets_on_disk
 from .waits import OUTAGE_KNOWN_FOR
 
 log = logging.getLogger("kengerkit")
@@ -56,14 +55,9 @@ class Cache:
         self._named = _absolute(chosen) if self.is_on else None
         self._of_systemd = _absolute(of_systemd)
         self._parent = self._named
-        self._unnamed: set[Path] = set()
 
     def locate(self) -> None:
         """Called for each new view, in the program's thread. Until then, the program may still set TMPDIR."""
-        temporary = temporary_directory()
-        if os.name == "posix":
-            self._unnamed = {path for path in (self._of_systemd, temporary) if path and path != self._named}
-        self.delete_leftovers()
         if not self.is_on or self._parent:
             return
 
@@ -71,6 +65,7 @@ class Cache:
             # In a chroot, it may be an ordinary directory.
             self._parent = MEMORY if os.path.ismount(MEMORY.resolve()) else None
         else:
+            temporary = temporary_directory()
             # The working directory may be served, committed or copied into an image.
             self._parent = self._of_systemd or (None if temporary and is_last_resort(temporary) else temporary)
 
@@ -94,10 +89,6 @@ class Cache:
     def delete(self, name: str) -> None:
         with contextlib.suppress(OSError):
             (self.folder() / name).unlink()
-
-    def delete_leftovers(self) -> None:
-        for directory in self._unnamed:
-            delete_secrets_on_disk(directory)
 
     def delete_expired(self) -> None:
         """Removes the secrets of earlier tokens, and of subjects that nobody follows any more."""

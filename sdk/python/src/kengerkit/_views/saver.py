@@ -118,7 +118,6 @@ class Saver(Generic[State]):
         if (latest := self._latest) is None:
             return 0
         name, snapshot = latest
-        self._cache.delete_leftovers()
         path = self._path = self._cache.folder() / name
         if time.monotonic() >= self._next_cleanup:
             self._next_cleanup = time.monotonic() + CLEANUP_INTERVAL

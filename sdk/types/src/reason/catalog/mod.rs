@@ -11,16 +11,11 @@ use super::value::{Argument, Reason};
 
 pub(super) struct Entry {
     pub(super) code: &'static str,
-    pub(super) parameters: &'static [(&'static str, Kind)],
+    #[cfg(test)]
+    pub(super) parameters: &'static [&'static str],
+    #[cfg(test)]
     pub(super) english: &'static str,
     pub(super) chinese: &'static str,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    Text,
-    Number,
-    Reason,
 }
 
 macro_rules! parameter {
@@ -43,7 +38,7 @@ macro_rules! argument {
 
 macro_rules! reasons {
     ($($code:ident($($name:ident: $kind:ident),*) $english:literal, $chinese:literal;)+) => {
-        use super::{Argument, BTreeMap, Display, Entry, Kind, Reason};
+        use super::{Argument, BTreeMap, Display, Entry, Reason};
 
         #[expect(non_upper_case_globals, reason = "spelled as in JSON")]
         pub(super) mod code {
@@ -55,7 +50,9 @@ macro_rules! reasons {
 
         pub(in crate::reason) const ENTRIES: &[Entry] = &[$(Entry {
             code: code::$code,
-            parameters: &[$((stringify!($name), Kind::$kind)),*],
+            #[cfg(test)]
+            parameters: &[$(stringify!($name)),*],
+            #[cfg(test)]
             english: $english,
             chinese: $chinese,
         }),+];
