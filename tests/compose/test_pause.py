@@ -129,6 +129,26 @@ def test_a_failed_job_with_its_own_image_does_not_keep_the_old_version_from_star
     notes.expect("v2")
 
 
+def test_a_job_that_has_succeeded_stays_when_its_version_is_withdrawn(start):
+    def edit(number, command):
+        web = service("node", notes.namespace, command=command, environment={"NAME": f"v{number}"})
+        web |= {"depends_on": {"migrate": COMPLETED}, "deploy": {"update_config": {"order": "start-first"}}}
+        # Like Alembic, it rejects a schema that it does not know.
+        migrate = f"sh -c 'test ! -e /schema/{number + 1} && touch /schema/{number}'"
+        notes.write(web=web, migrate={"image": SERVERS, "command": migrate, "volumes": ["./schema:/schema"]})
+
+    notes = start(alone(None), writes=False)
+    edit(2, SERVE)
+    notes.compose("up", "-d")
+    notes.expect("v2")
+
+    edit(3, "false")
+    notes.release("--now", code=76)
+    notes.compose("stop", "--timeout=1")
+    notes.compose("start")
+    notes.expect("v2")
+
+
 def test_the_release_after_a_pause_keeps_the_scale(start):
     notes = start(with_job(with_database()))
     notes.update_config["order"] = "stop-first"

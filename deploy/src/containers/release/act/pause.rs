@@ -98,14 +98,16 @@ pub(super) async fn prepare(attempt: &mut Attempt<'_>) {
 }
 
 /// Undoes [`prepare`] for the jobs and one-shots, and brings the recorded jobs back. Otherwise `docker compose start` would run those
-/// of the failed version.
+/// of the failed version. A job that has succeeded stays, because the old one may reject the migrated data.
 pub(super) async fn withdraw_jobs(attempt: &Attempt<'_>) -> Result<()> {
     let previous = attempt.way_back.as_ref().map(|way_back| &way_back.previous);
     let mut jobs = attempt.service().containers_of_project().await?;
     jobs.retain(|job| {
         let is_recorded = previous.is_some_and(|previous| previous.jobs.contains_key(job.service()));
         let is_created = !job.has_started() && !job.is_in(&attempt.seen.containers);
-        let may_go = is_recorded || (is_created && runs_once(attempt.plan, job.service()));
+        let has_succeeded = job.has_started() && !job.has_failed();
+        let may_go =
+            (is_recorded && !has_succeeded) || (is_created && runs_once(attempt.plan, job.service()));
         job.is_replica() && !job.is_active() && may_go
     });
     dependencies::withdraw_jobs(attempt.service(), &jobs, previous).await
