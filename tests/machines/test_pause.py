@@ -95,6 +95,16 @@ def test_a_version_that_exits_is_restarted(shop: Machine) -> None:
     assert (shop.lab.get(shop), pauses(shop)) == ("v4", "")
 
 
+def test_a_change_of_a_variable_does_not_start_a_paused_version_that_is_held(shop: Machine) -> None:
+    deploy(shop, "v2", NEEDS_KEY, code=75)
+    shop.sh("kenger app stop shop")
+    assert "add --now" in shop.sh("kenger app set shop KEY=1", code=73)
+    assert shop.versions() == (set(), set())
+
+    shop.sh("kenger app set shop KEY=1 --now")
+    serves(shop, "v2")
+
+
 def test_a_failed_change_of_a_variable_goes_back(shop: Machine) -> None:
     deploy(shop, "v2", f"-e KEY=1 {NEEDS_KEY}")
     with shop.lab.load(shop):
@@ -136,6 +146,50 @@ def test_a_pause_ends_when_a_worker_recovers(machine: Machine) -> None:
     machine.sh(f"touch {STATE}/queue")
     eventually("the problem has ended", lambda: not pauses(machine))
     eventually("v2 is proven", lambda: status(machine, "rollback to") == "v1")
+    runs(machine, "v2", "v2:worker-bot")
+
+
+def test_a_pause_ends_when_a_worker_has_recovered_without_the_registry(machine: Machine) -> None:
+    machine.sh(f"kengerctl route delete {HOST}")
+    deploy(machine, "v1", "--worker 'bot=sleep infinity'")
+    deploy(machine, "v2", f"--worker 'bot=test -e {STATE}/queue && exec sleep infinity'", code=75)
+
+    machine.sh(f"systemctl stop kenger-member; touch {STATE}/queue")
+    log = "journalctl --unit=kenger-resume-shop"
+    eventually("the resumption has failed", lambda: "status=69" in machine.sh(log))
+    machine.sh("systemctl start kenger-member")
+    eventually("the pause has ended", lambda: "paused-" not in machine.sh("ls /var/lib/kenger-deploy"))
+    eventually("the problem has ended", lambda: not pauses(machine))
+
+
+def test_a_rollback_after_several_failures_returns_to_the_version_that_has_worked(machine: Machine) -> None:
+    machine.sh(f"kengerctl route delete {HOST}")
+    deploy(machine, "v1", "--worker 'bot=sleep infinity'")
+    deploy(machine, "v2", "--worker bot=false", code=75)
+    deploy(machine, "v3", "--before false", code=75)
+    deploy(machine, "v4", code=75)
+
+    machine.sh(ROLLBACK)
+    runs(machine, "v1", "v1:worker-bot")
+    assert not pauses(machine)
+
+
+def test_a_typo_in_the_file_of_a_workers_variables(machine: Machine) -> None:
+    machine.sh(f"kengerctl route delete {HOST}")
+    deploy(machine, "v1", "--worker 'bot=sleep infinity'")
+    directory = upload(machine, "v2")
+    worker = "--worker 'bot=test $KEY = right && exec sleep infinity'"
+    command = f"cd {directory}; kenger deploy shop --version v2 --env-file config.env {worker}"
+
+    machine.write(f"{directory}/config.env", "KEY=wrong")
+    machine.sh(command, code=75)
+    machine.write(f"{directory}/config.env", "KEY=right")
+    machine.sh(command)
+    assert not pauses(machine)
+
+    # The file is no code, so the version may return.
+    machine.write(f"{directory}/config.env", "KEY=wrong")
+    assert "starting v2 again" in machine.sh(f"kenger app set shop --env-file {directory}/config.env", code=76)
     runs(machine, "v2", "v2:worker-bot")
 
 

@@ -71,6 +71,13 @@ impl Files {
         }
     }
 
+    /// For a file of variables, whose values each version keeps separately.
+    pub(super) fn exclude(&mut self, path: &Path) {
+        if let Ok(real) = path.canonicalize() {
+            self.0.remove(&*real.to_string_lossy());
+        }
+    }
+
     /// Names the files that are gone or have other content, if there are any.
     pub(super) fn changes(&self) -> Option<String> {
         let changed =

@@ -303,11 +303,12 @@ async fn prepare(
     let options =
         Options { is_immediate, is_rollback: false, skips_jobs: command.skips_before, again, replace };
     if let Some(running) = previous.filter(|_| is_running) {
-        if !pausing::is_stalled(&running).await? {
+        let is_stalled = pausing::is_stalled(&running).await?;
+        if !is_stalled && !pausing::awaits_restart_of_worker(&running).await? {
             check_unchanged(&definition, &running, registry).await?;
             return Ok((definition, running, options));
         }
-        if !command.rollout.replace && !pausing::awaits_restart(&running.unit()).await? {
+        if is_stalled && !command.rollout.replace && !pausing::awaits_restart(&running.unit()).await? {
             check_stalled(&definition, &running, registry)?;
             return Ok((definition, running, options));
         }
@@ -315,7 +316,8 @@ async fn prepare(
         running.unit().stop().await?;
     }
 
-    let files = Files::read(&definition.directory, definition.invocation.program.as_deref());
+    let mut files = Files::read(&definition.directory, definition.invocation.program.as_deref());
+    definition.invocation.env_files.paths().for_each(|path| files.exclude(path));
     let release = Release::new(&definition, files, history.next_time_ms());
     if !is_immediate {
         check_user(&release, registry).await?;

@@ -3,6 +3,7 @@
 //! If the old version is stopped, the record precedes the job, so that it also covers a power cut. Otherwise it is written when the
 //! version outlasts its start timeout. It ends when a version has started successfully: this one, a further one, or that of a rollback.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -22,6 +23,9 @@ pub(super) struct Paused {
     pub(super) version: ServiceVersion,
     /// The old version, if it must stay stopped.
     pub(super) displaced: Option<ServiceVersion>,
+    /// The versions that have failed before it in the same pause. The cluster may have any of them as the stable one.
+    #[serde(default)]
+    pub(super) predecessors: BTreeSet<ServiceVersion>,
     /// The deployment continues once the version is healthy and its workers run. False if it is stopped, or has lost its rollout.
     pub(super) awaits_health: bool,
     /// See [`Options`](crate::driver::Options).
@@ -55,6 +59,10 @@ impl Paused {
 
     pub(super) fn unit(&self) -> Unit {
         Unit::new(&self.namespace, &self.version)
+    }
+
+    pub(super) fn has_attempted(&self, version: &ServiceVersion) -> bool {
+        self.version == *version || self.predecessors.contains(version)
     }
 
     pub(super) fn save(&self) -> Result<()> {

@@ -1,5 +1,6 @@
 //! Keeps the old version stopped once a job or the new one has run, and decides what a failure then leaves running.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
@@ -128,7 +129,12 @@ impl<'a> Guard<'a> {
     fn record(&self, displaced: Option<ServiceVersion>, awaits_health: bool) -> Result<()> {
         let Unit { namespace, version, .. } = self.unit.clone();
         let Options { is_immediate, replace, .. } = self.options;
-        Paused { namespace, version, displaced, awaits_health, is_immediate, replace }.save()
+        let mut predecessors = BTreeSet::new();
+        if let Some(earlier) = Paused::displacing(&namespace)? {
+            predecessors = earlier.predecessors;
+            predecessors.extend((earlier.version != version).then_some(earlier.version));
+        }
+        Paused { namespace, version, displaced, predecessors, awaits_health, is_immediate, replace }.save()
     }
 
     /// Is called after a failure. Returns `None` if the version is to be withdrawn.
@@ -244,6 +250,21 @@ pub(super) async fn awaits_restart(unit: &Unit) -> Result<bool> {
         sleep(STATE_INTERVAL).await;
     }
     Ok(true)
+}
+
+/// Returns true for a paused version without a port, as soon as one of its workers has exited again.
+pub(super) async fn awaits_restart_of_worker(release: &Release) -> Result<bool> {
+    let unit = release.unit();
+    if release.has_port() || Paused::of(&unit)?.is_none() {
+        return Ok(false);
+    }
+
+    for name in release.lifecycle.workers.keys() {
+        if awaits_restart(&unit.worker(name)).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Ends the cluster's problem, unless the application is still paused.

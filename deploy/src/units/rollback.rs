@@ -135,7 +135,7 @@ pub(super) async fn plan(registry: &Registry, history: &History) -> Result<Plan>
 /// Returns the version that a paused deployment was to replace, unless other machines have moved on to a third one.
 async fn before_pause(registry: &Registry, history: &History) -> Result<Option<ServiceVersion>> {
     let Some(paused) = Paused::read(&registry.namespace)? else { return Ok(None) };
-    let stable = registry.stable_version().await?.filter(|stable| *stable != paused.version);
+    let stable = registry.stable_version().await?.filter(|stable| !paused.has_attempted(stable));
     let old = paused.displaced.or(stable.clone());
     Ok(old.filter(|old| {
         stable.is_none_or(|stable| stable == *old)

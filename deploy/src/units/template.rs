@@ -16,6 +16,7 @@ use crate::Result;
 use crate::machine::layout::{Access, Layout};
 use crate::machine::network::NFT;
 use crate::machine::systemd::{self, HIDDEN_DIRECTORIES, quote, quote_argument};
+use crate::process::exit;
 use crate::run::turn;
 use crate::units::EARLIER_VARIABLE;
 
@@ -283,11 +284,15 @@ RestrictSUIDSGID=yes
 /// drop-ins.
 fn resumption(namespace: &NamespaceName) -> Result<Vec<String>> {
     let unit = format!("--unit=kenger-resume-{namespace}");
+    // The registry may be unreachable when the version recovers.
+    let retry = format!("--property=RestartForceExitStatus={}", exit::UNAVAILABLE);
     let program = systemd::program()?;
     let words = [
         "--quiet",
         "--collect",
         "--no-block",
+        &retry,
+        "--property=RestartSec=10",
         &unit,
         &program.to_string_lossy(),
         "app",

@@ -85,6 +85,12 @@ pub(super) async fn release(command: SetCommand) -> Result<()> {
         ..Settings::default()
     };
     let is_paused = Paused::displacing(&namespace)?.is_some();
+    // The operator may be restoring its data.
+    if !rollout.now && is_paused && current.is_stopped {
+        return Err(CommandError::Conflict(format!(
+            "{namespace} is stopped, and its deployment is paused; add --now to start it with this change"
+        )));
+    }
     if !rollout.now && !is_paused && stopped::is_stopped(&registry, &current).await? {
         if version.is_some() || !rollout.replay.is_empty() {
             return Err(CommandError::Usage(format!(
