@@ -2,6 +2,7 @@
 //! `peer` sends them.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kenger_state::{Applied, Output, Proposal, Rejection};
@@ -25,7 +26,8 @@ pub(crate) fn seeded<F: Future>(seed: u64, start: F) -> impl Future<Output = F::
 
 openraft::declare_raft_types!(
     pub(crate) TypeConfig:
-        D = Proposal,
+        // Raft copies an entry for each follower, and for `apply`.
+        D = Arc<Proposal>,
         R = Reply,
         Term = Term,
         NodeId = u64,

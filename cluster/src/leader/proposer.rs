@@ -251,7 +251,7 @@ async fn submit(raft: Raft, mut group: Vec<Write>) {
     }
 
     for Write { proposal, term, responder } in group {
-        let mut write = raft.write(proposal).responder(responder);
+        let mut write = raft.write(Arc::new(proposal)).responder(responder);
         if let Some(LeadTerm(term)) = term {
             write = write.with_leader(LeaderId { term: Term(term), node_id: *raft.node_id() });
         }

@@ -396,7 +396,7 @@ fn declared() -> Declared {
 
 pub(crate) fn entry(command: Command) -> EntryOf<TypeConfig> {
     let proposal = Proposal::new(1_700_000_000_123, command);
-    EntryOf::<TypeConfig> { log_id: log_id(7, 2, 1_000), payload: EntryPayload::Normal(proposal) }
+    EntryOf::<TypeConfig> { log_id: log_id(7, 2, 1_000), payload: EntryPayload::Normal(proposal.into()) }
 }
 
 fn operator() -> Actor {
@@ -411,7 +411,7 @@ fn operator() -> Actor {
 
 fn entry_with_actor(actor: Actor) -> EntryOf<TypeConfig> {
     let proposal = Proposal::new(1_700_000_000_123, Command::Checkpoint).by(actor);
-    EntryOf::<TypeConfig> { log_id: log_id(7, 2, 1_000), payload: EntryPayload::Normal(proposal) }
+    EntryOf::<TypeConfig> { log_id: log_id(7, 2, 1_000), payload: EntryPayload::Normal(proposal.into()) }
 }
 
 fn stored() -> Vec<Sample> {

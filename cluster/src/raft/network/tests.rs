@@ -77,7 +77,7 @@ fn entry(index: u64) -> EntryOf<TypeConfig> {
         is_secret: false,
     };
     let proposal = Proposal::new(0, command);
-    EntryOf::<TypeConfig> { log_id: log_id(index), payload: EntryPayload::Normal(proposal) }
+    EntryOf::<TypeConfig> { log_id: log_id(index), payload: EntryPayload::Normal(proposal.into()) }
 }
 
 /// Returns the leader's connection to `follower`, and what keeps both sides running.

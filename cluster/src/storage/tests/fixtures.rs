@@ -144,7 +144,7 @@ pub(super) fn registration(term: u64, index: u64) -> Entry {
 
 pub(super) fn normal(term: u64, index: u64, command: Command) -> Entry {
     let proposal = Proposal::new(1_700_000_000_000 + index, command);
-    Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(proposal) }
+    Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(proposal.into()) }
 }
 
 /// Appends entries and waits until they are durable.
