@@ -241,6 +241,10 @@ pub fn main() -> ExitCode {
             return exit::USAGE.into();
         }
     }
+    if is_called(CTL_NAME) || is_ctl_command() {
+        // For the programs of `config exec` and `config watch`.
+        kenger_deploy::process::child::allow_huge_pages();
+    }
     if is_called(CTL_NAME) {
         return kengerctl::main();
     }

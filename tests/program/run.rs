@@ -132,6 +132,24 @@ async fn nodes(registry: &Cluster) -> Vec<serde_json::Value> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_program_may_use_the_huge_pages_that_the_allocator_turns_off() {
+    const PRINT: [&str; 3] = ["grep", "THP_enabled", "/proc/self/status"];
+    let plain = Command::new(PRINT[0]).args(&PRINT[1..]).output().unwrap();
+    let expected = String::from_utf8(plain.stdout).unwrap();
+
+    let registry = Cluster::start(1).await;
+    registry.json("config set shop.port 1").await;
+    let mut exec = kenger();
+    exec.args(["ctl", "config", "exec", "shop."]);
+    exec.env("KENGER_ENDPOINTS", registry.endpoints().join(",")).env("KENGER_TOKEN", TOKEN);
+
+    for mut command in [Service::new().run(&registry), exec] {
+        command.arg("--").args(PRINT);
+        assert_eq!(Running::start(command).line("THP_enabled").trim(), expected.trim());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_program_gets_requests_when_it_is_ready_and_finishes_them_before_it_stops() {
     let (registry, service, listener) = (Cluster::start(1).await, Service::new(), free_address());
     let mut command = service.run(&registry);

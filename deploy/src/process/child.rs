@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use nix::sys::prctl::set_pdeathsig;
+use nix::sys::prctl::{set_pdeathsig, set_thp_disable};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpid, getppid};
 
@@ -27,6 +27,13 @@ pub fn managed(program: impl AsRef<Path>, signal: Signal) -> tokio::process::Com
     command.process_group(0);
     end_with_parent(&mut command, signal);
     command.into()
+}
+
+/// The allocator turns transparent huge pages off for this process, and a user's program would inherit that. This is one system
+/// call, so it is safe between fork and exec.
+pub fn allow_huge_pages() {
+    // A sandbox may forbid it, and then has not let the allocator change anything.
+    let _ = set_thp_disable(false);
 }
 
 /// Sends SIGTERM, unless the process was waited for: its id may belong to another process by now.

@@ -64,6 +64,7 @@ impl Program {
                 // A shell ignores SIGINT for its background jobs, and `shutdown` recognizes them by that. If `kenger run` is one,
                 // its program must not look like one too. The separate process group protects it from Ctrl-C.
                 signal(Signal::SIGINT, SigHandler::SigDfl)?;
+                child::allow_huge_pages();
                 Ok(SigSet::empty().thread_set_mask()?)
             });
         }
