@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+use kenger_deploy::process::child::allow_huge_pages;
 use kenger_deploy::process::exit;
 use kenger_deploy::units;
 
@@ -241,17 +242,13 @@ pub fn main() -> ExitCode {
             return exit::USAGE.into();
         }
     }
-    if is_called(CTL_NAME) || is_ctl_command() {
-        // For the programs of `config exec` and `config watch`.
-        kenger_deploy::process::child::allow_huge_pages();
-    }
     if is_called(CTL_NAME) {
+        allow_huge_pages();
         return kengerctl::main();
     }
     if is_ctl_command() {
         let ctl = kengerctl::name_examples(kengerctl::Cli::command().name("kenger"), "kenger");
-        return parse(ctl)
-            .map_or_else(|code| code, |cli| kengerctl::run(cli, with_ctl_commands(definition())));
+        return parse(ctl).map_or_else(|code| code, run_ctl);
     }
     parse(with_ctl_commands(definition())).map_or_else(|code| code, run)
 }
@@ -319,6 +316,12 @@ fn parse<T: FromArgMatches>(definition: Command) -> Result<T, ExitCode> {
     })
 }
 
+fn run_ctl(cli: kengerctl::Cli) -> ExitCode {
+    // For the programs of `config exec` and `config watch`.
+    allow_huge_pages();
+    kengerctl::run(cli, with_ctl_commands(definition()))
+}
+
 fn run(cli: Cli) -> ExitCode {
     match cli.task {
         Task::Init(command) => machine::init::run(&command),
@@ -331,7 +334,7 @@ fn run(cli: Cli) -> ExitCode {
         Task::Gateway(args) => gateway::run(&args),
         Task::Run(command) => run::run(&command),
         Task::Files(command) => files::run(command),
-        Task::Ctl(cli) => kengerctl::run(*cli, with_ctl_commands(definition())),
+        Task::Ctl(cli) => run_ctl(*cli),
         Task::Restore(command) => restore::restore(&command),
         Task::Recover(command) => restore::recover(&command),
         Task::Doctor(command) => doctor::run(&command),

@@ -372,12 +372,12 @@ mod tests {
     }
 
     #[test]
-    fn a_verdict_is_translated_by_its_code_or_else_by_its_released_text() {
+    fn a_verdict_is_translated_by_its_code_or_else_shown_verbatim() {
         let old = RolloutDetails::new(RolloutOptions::default(), Some("no node of v2 is online".to_owned()));
         let mut new = RolloutDetails::default();
         new.set_verdict(kenger_types::reason::no_node_online("a; b"));
 
-        for (verdict, expected) in [(old, "v2 没有在线节点"), (new, "a; b 没有在线节点")] {
+        for (verdict, expected) in [(old, "no node of v2 is online"), (new, "a; b 没有在线节点")] {
             let html = render(Language::Chinese, RolloutState::Waiting, verdict);
             assert!(html.contains(expected), "{html}");
         }

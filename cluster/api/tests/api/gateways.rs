@@ -302,11 +302,11 @@ async fn the_problems_of_nodes_keep_their_codes_for_those_who_may_see_them() {
         server.post("/api/upstream/node/register", node).await.data()["id"].clone()
     };
     let coded = register(1).await;
-    let released = register(2).await;
+    let uncoded = register(2).await;
 
     let nodes = json!([
         {"id": coded, "in_flight": 0, "problem": "another wording"},
-        {"id": released, "in_flight": 0, "problem": "503 from /up"},
+        {"id": uncoded, "in_flight": 0, "problem": "503 from /up"},
     ]);
     let problems = json!({coded.to_string(): {"code": "tls_timeout", "text": "another wording", "args": {}}});
     report(&server, 1, &json!(1), json!({"namespaces": {}, "nodes": nodes, "coded_problems": problems}))
@@ -314,7 +314,7 @@ async fn the_problems_of_nodes_keep_their_codes_for_those_who_may_see_them() {
     assert_eq!(listed(&server).await[0]["coded_problems"], problems);
 
     let page = || answer(server.request(Method::GET, "/ui/ns/web").header("accept-language", "zh-CN"));
-    for text in ["TLS 握手超时", "/up 返回 503"] {
+    for text in ["TLS 握手超时", "503 from /up"] {
         until(text, || async { page().await.text.contains(text) }).await;
     }
 

@@ -39,10 +39,10 @@ fn first_reason(state: &State) -> Option<Reason> {
 fn a_state_of_schema_v4_has_only_texts() {
     let mut state = started(Schema::V4);
     assert!(block(&mut state, reason::no_node_online("v2")) <= Schema::V4);
-    assert_eq!(first_reason(&state), Some(reason::no_node_online("v2")));
+    assert_eq!(first_reason(&state), Some(reason::verbatim(reason::no_node_online("v2"))));
 
     run(&mut state, "@3 start-rollout web v3 steps=100 replace");
-    assert_eq!(first_reason(&state), Some(reason::replaced()));
+    assert_eq!(first_reason(&state), Some(reason::verbatim(reason::replaced())));
     assert!(web(&state).coded_reasons.is_empty());
 }
 

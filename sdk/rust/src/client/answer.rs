@@ -190,19 +190,18 @@ mod tests {
     #[test]
     fn an_error_has_the_code_of_its_message() {
         let endpoint: crate::Endpoint = "127.0.0.1:1".parse().unwrap();
-        let released = r#"the token "a" was revoked at 2026-01-02T03:04:05.678Z; ask an admin for a new one"#;
         let coded = serde_json::json!({"code": "token_revoked", "text": "another wording"});
 
-        for (message, coded) in [(released, None), ("another wording", Some(coded))] {
+        for (coded, code) in [(None, "verbatim"), (Some(coded), "token_revoked")] {
             let body = serde_json::json!({
-                "code": 401, "error": "unauthenticated", "message": message, "coded_message": coded,
+                "code": 401, "error": "unauthenticated", "message": "another wording", "coded_message": coded,
             });
             let AttemptError::Refused(error) = error_of(401, &body.to_string()) else {
                 panic!("not refused")
             };
             let error = crate::Error::Refused { endpoint: endpoint.clone(), error };
 
-            assert_eq!(error.reason().unwrap().code(), "token_revoked");
+            assert_eq!(error.reason().unwrap().code(), code);
         }
     }
 

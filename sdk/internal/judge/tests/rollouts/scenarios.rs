@@ -261,20 +261,16 @@ fn the_verdict_says_where_to_look_for_a_version_that_never_registers() {
 #[test]
 fn a_canary_that_expires_is_rolled_back_with_its_last_health_problem() {
     type Edit = fn(&mut StepReports);
-    fn report(reports: &mut StepReports, problem: &str) {
-        for (_, report) in &mut reports.steps {
-            report.canary_health = VersionHealth::new(0, Some(format!("127.0.0.1:80: {problem}")));
-        }
-    }
-    let failing: Edit = |reports| report(reports, "503 from /up");
-    let unchecked: Edit = |reports| report(reports, "not checked yet");
-    let coded: Edit = |reports| {
-        // Its text has no pattern, so only the code says that it is vague.
+    fn report(reports: &mut StepReports, problem: &reason::Reason) {
         for (_, report) in &mut reports.steps {
             report.canary_health = VersionHealth::default();
-            report.canary_health.set_problem(reason::no_http1_response("a; b", reason::not_checked_yet()));
+            report.canary_health.set_problem(reason::at_node("127.0.0.1:80", problem.clone()));
         }
-    };
+    }
+    let failing: Edit = |reports| report(reports, &reason::verbatim("503 from /up"));
+    let unchecked: Edit = |reports| report(reports, &reason::not_checked_yet());
+    let coded: Edit =
+        |reports| report(reports, &reason::no_http1_response("a; b", reason::not_checked_yet()));
     let healthy: Edit = |_| ();
 
     for (phases, ending) in [
