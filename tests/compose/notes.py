@@ -116,6 +116,8 @@ class Notes(Project):
         self.edit("v1")
         self.compose("up", "-d")
         self.expect("v1")
+        # A proxy in front of it serves before the agent has created the namespace.
+        eventually(lambda: bool(self.kenger.nodes(self.namespace)))
         self.kenger.ctl("policy", "set", self.namespace, "--steps=50,100", "--step-time=2s", "--bake-time=4s")
         if writes:
             self.visit("POST")

@@ -67,10 +67,20 @@ def eventually(what, condition, details=str):
     return result
 
 
+def section(page, heading):
+    text = (HERE / f"../../docs/{page}.md").read_text().split(f"# {heading}\n")[1]
+    return text.split("\n##")[0]
+
+
 def manual(page, heading, index=0):
     """Returns a code block of a section."""
-    section = (HERE / f"../../docs/{page}.md").read_text().split(f"# {heading}\n")[1]
-    return re.findall(r"```\w+\n(.*?)\s*```", section, re.DOTALL)[index]
+    return re.findall(r"```\w+\n(.*?)\s*```", section(page, heading), re.DOTALL)[index]
+
+
+def mentioned(page, heading, start):
+    """Returns the command in the text of a section that has this start."""
+    [command] = re.findall(rf"`({start} [^`]*)`", section(page, heading))
+    return command
 
 
 class Lab:

@@ -65,12 +65,15 @@ def test_the_next_deployment_clears_what_a_stop_first_release_has_left(shop, shu
 def test_a_reboot_during_a_stop_first_release_starts_no_old_version(shop, shut_down):
     shop.sh("kengerctl policy set shop --hold-timeout 7s")
     before = policy(shop)
-    for version, flags in [("v2", "--before 'sleep 999'"), ("v3", "-- env sleep 999")]:
+    # The new version starts at boot once its job has succeeded.
+    for version, flags, started in [("v2", "--before 'sleep 999'", set()), ("v3", "-- env sleep 999", {"v3"})]:
         begin(shop, version, f"--stop-first {flags}")
         wait_for_sleep(shop)
         shut_down(shop)
-        shop.boot()
-        assert shop.versions() == (set(), set())
+        shop.boot(waits_for_units=not started)
+        if started:
+            wait_for_sleep(shop)
+        assert shop.versions() == (started, started)
 
         shop.sh("kenger app start shop", code=73)
         shop.sh("kenger deploy shop --rollback")

@@ -3,10 +3,10 @@
 import re
 import shlex
 
-from lab import HOST, eventually, manual
+from lab import HOST, eventually, manual, mentioned
 
 MEMBER_SETTINGS = "/etc/kenger/member.toml"
-BACK_UP = manual("recovery", "Backups").splitlines()[0].removeprefix("$ ")
+BACK_UP = manual("recovery", "Backups")
 RESTORE = manual("recovery", "Restore a backup")
 EMPTY_DIRECTORY = manual("recovery", "Recovery")
 
@@ -142,13 +142,13 @@ def start_without_a_backup(lab, machine):
     machine.copy(lab.directory / "site.pem", "/site.pem")
     machine.sh(f"kengerctl cert add site.pem site.pem; kengerctl route set {HOST} shop")
     eventually("the application registers again", lambda: machine.json("node list shop"))
-    machine.sh(manual("recovery", "All members are lost").replace("OLD_ID", lost))
+    machine.sh(mentioned("recovery", "All members are lost", "kengerctl cluster replaces").replace("OLD_ID", lost))
     wait_for_health(machine)
 
     # The backup turns up, and then its secret.
     assert "sealed with another peer secret" in machine.sh(f"{RESTORE} --yes")
     assert HOST in machine.sh("kengerctl route list")
-    assert "earlier peer secret" in machine.sh(f"{RESTORE} --secret peer-secret --yes")
+    assert "earlier peer secret" in machine.sh(f"{RESTORE} --secret peer-secret --yes --drop-tokens")
     assert machine.sh("cat /etc/kenger/peer-secret.replaced-*") == f"{2:064}"
     wait_for_health(machine)
 
@@ -191,7 +191,8 @@ def directories_are_replaced(first, second, third):
 
     # As a member without `join`.
     first.sh(f"{EMPTY_DIRECTORY}; systemctl start kenger-member")
-    command = manual("recovery", "A data directory is lost, corrupt or rejected").replace("3", "1")
+    command = mentioned("recovery", "A data directory is lost, corrupt or rejected", "kengerctl member replace")
+    command = command.replace("3", "1")
     eventually("the member is replaced", lambda: "votes" in second.sh(command, code=None))
     wait_for_health(first, second, third)
 
@@ -225,7 +226,7 @@ def quorum_is_lost(first, second, third):
     """The survivor is in the settings of neither of the others."""
     for machine in (first, second, third):
         machine.sh("systemctl stop kenger-member")
-    recover = manual("recovery", "Quorum is permanently lost").splitlines()[0].removeprefix("$ ")
+    recover = manual("recovery", "Quorum is permanently lost")
     third.sh(f"{recover} --dry-run; {recover} --yes; systemctl start kenger-member")
     wait_for_health(third)
 
@@ -251,7 +252,8 @@ def all_are_restored(first, second, third):
     second.sh(f"rm kenger.backup; {BACK_UP}")
     for machine in (first, third):
         machine.sh(EMPTY_DIRECTORY)
-    restore = manual("recovery", "Members without `init`").splitlines()[0].strip().removeprefix("$ ")
+    restore = mentioned("recovery", "Members without `init`", "kenger restore")
+    restore = restore.replace("/etc/kenger.toml", MEMBER_SETTINGS)
     second.sh(f"systemctl stop kenger-member; {restore} --yes")
     for machine in (first, second, third):
         machine.sh("systemctl start --no-block kenger-member")
