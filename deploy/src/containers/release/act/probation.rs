@@ -75,7 +75,7 @@ pub(super) async fn blame_server(attempt: &Attempt<'_>, failure: Failure) -> Res
 
     let companions = &attempt.plan.companions;
     let servers = attempt.working(&[companions.sidecars.as_slice(), &companions.dependencies].concat());
-    Ok(match crashes::find_failures(attempt.service(), &servers).await?.into_iter().next() {
+    Ok(match crashes::find_culprit(attempt.service(), &servers).await? {
         Some(own) => Failure { problem: format!("did not become ready, and {}", own.problem), ..own },
         None => name_back_ends(attempt, failure).await?,
     })

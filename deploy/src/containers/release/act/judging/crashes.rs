@@ -61,7 +61,7 @@ impl Watch {
                 let count = crashes.entry(container.id().to_owned()).or_default();
                 *count += restarts;
                 if *count >= CRASHES_MAX {
-                    return Ok(Some(Failure::of(container, format!("{} keeps crashing", container.name()))));
+                    return Ok(Some(crash_loop_of(container)));
                 }
                 self.deadline = self.deadline.max(Instant::now() + time_after_crash(container));
                 has_crashed = true;
@@ -111,6 +111,23 @@ async fn last_exit_code(service: &Service<'_>, container: &Container) -> Option<
 /// Finds the containers that are down with an error now.
 pub(crate) async fn find_failures(service: &Service<'_>, names: &[String]) -> Result<Vec<Failure>> {
     Ok(service.containers_of_all(names).await?.iter().filter_map(failure_of).collect())
+}
+
+/// Returns a container that is down with an error, or that runs only between two crashes.
+pub(crate) async fn find_culprit(service: &Service<'_>, names: &[String]) -> Result<Option<Failure>> {
+    for container in service.containers_of_all(names).await? {
+        if let Some(failure) = failure_of(&container) {
+            return Ok(Some(failure));
+        }
+        if container.restart_count >= CRASHES_MAX && is_crashing(service, &container).await {
+            return Ok(Some(crash_loop_of(&container)));
+        }
+    }
+    Ok(None)
+}
+
+fn crash_loop_of(container: &Container) -> Failure {
+    Failure::of(container, format!("{} keeps crashing", container.name()))
 }
 
 pub(crate) fn failure_of(container: &Container) -> Option<Failure> {
