@@ -3,10 +3,11 @@
 import json
 import os
 import signal
+import subprocess
 from contextlib import closing, contextmanager
 
 import pytest
-from launcher import ROOT
+from launcher import ROOT, eventually
 from notes import CODE, DATABASE, NAMED, Notes, alone, with_database, with_job
 from parts import await_exit, name_of, part, start_and_migrate, with_init, write_built_project
 from stack import PREFIX, docker, run
@@ -115,7 +116,13 @@ def test_a_killed_release_by_an_earlier_program_is_undone(kenger, start, release
     notes.edit("v2", START_SECONDS="600")
     with old_release(kenger, release), notes.spawn("starting") as process:
         notes.await_log("serve v2")
+        release_container = ["ps", "--all", "--quiet", f"--filter=name={kenger.directory.name}-release-run"]
+        container = docker(*release_container)
         os.killpg(process.pid, signal.SIGKILL)
+
+        # It may end by itself, and Compose fails on a container that disappears.
+        subprocess.run(["docker", "stop", container], check=False)
+        eventually(lambda: docker(*release_container), "")
 
     notes.release("--rollback")
     assert kenger.request(notes.namespace) == (200, "v1")
