@@ -120,7 +120,7 @@ def test_a_killed_release_by_an_earlier_program_is_undone(kenger, start, release
         container = docker(*release_container)
         os.killpg(process.pid, signal.SIGKILL)
 
-        # It may end by itself, and Compose fails on a container that disappears.
+        # It may be exiting already, and Compose fails on a container that disappears.
         subprocess.run(["docker", "stop", container], check=False)
         eventually(lambda: docker(*release_container), "")
 
