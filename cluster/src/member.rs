@@ -3,8 +3,8 @@
 //! The folder `member/` puts the parts of the other modules together: [`start`] builds them, [`admission`]
 //! and [`service`] answer the other members.
 //!
-//! Modules import each other in one direction: `publisher` ← `replica` ← `parts`, `audit` ← `disk_watch`, `handover`, `incoming_snapshot`,
-//! `schema_gate` ← `service` ← `admission` ← `start`.
+//! Modules import each other in one direction: `publisher` ← `replica` ← `incoming_snapshot` ← `parts` ← `successors`, `audit` ←
+//! `shutdown`, `member_changes` ← `disk_watch`, `handover`, `schema_gate` ← `service` ← `admission` ← `start`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -46,12 +46,14 @@ mod disk_watch;
 mod gateways;
 mod handover;
 mod incoming_snapshot;
+mod member_changes;
 mod parts;
 mod publisher;
 mod replica;
 mod reviewed;
 mod schema_gate;
 mod service;
+mod shutdown;
 mod start;
 mod stats;
 mod successors;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use kenger_api::restore::{has_token, versions_in_use};
+use kenger_api::restore::has_token;
 use kenger_cluster::backup::BackupFile;
 use kenger_cluster::state::State;
 use kenger_cluster::{Env, PeerSecret, app_settings, certificates};
@@ -220,7 +220,7 @@ fn describe_applications(state: &State, secret: Option<&PeerSecret>) {
             state.resource(name.as_str()).map(|stored| stored.value).unwrap_or_default();
         let is_deployed = state.nodes_of(namespace.id).any(|node| AUTO_PORTS.contains(&node.port.get()));
 
-        let mut versions = Vec::from_iter(versions_in_use(state, name));
+        let mut versions = Vec::from_iter(state.versions_in_use(name));
         // The stable version first. One that has lost may still have had a node.
         if let Some(rollout) = namespace.rollouts.last().filter(|rollout| rollout.state.is_active()) {
             versions.sort_by_key(|version| *version != rollout.from);

@@ -13,9 +13,12 @@ use openraft::Snapshot;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
-use super::parts::Parts;
-use crate::peer::{Response, SnapshotChunk, SnapshotHead};
-use crate::storage::{SnapshotFile, SnapshotReceiver};
+use super::replica::Replica;
+use crate::fatal::FirstFatalError;
+use crate::leader::LeaderContact;
+use crate::peer::{LocalMember, Response, SnapshotChunk, SnapshotHead};
+use crate::raft::Raft;
+use crate::storage::{SnapshotFile, SnapshotReceiver, Snapshots};
 
 /// A transfer is listed as a problem for this time after its last chunk, which covers an outage of the link.
 const LISTED_FOR: Duration = Duration::from_secs(30);
@@ -44,8 +47,12 @@ impl Offer {
 }
 
 /// The one snapshot that this member is receiving.
-#[derive(Default)]
 pub(super) struct IncomingSnapshot {
+    local: Arc<LocalMember>,
+    snapshots: Snapshots,
+    raft: Raft,
+    contact: Arc<LeaderContact>,
+    fatal: Arc<FirstFatalError>,
     /// Locked during each request, so that a resumed transfer waits for the interrupted one's last step.
     receiver: tokio::sync::Mutex<Option<SnapshotReceiver>>,
     /// Describes `receiver`, and changes only under its lock. It can be read while the disk is busy.
@@ -70,6 +77,19 @@ struct Progress {
 }
 
 impl IncomingSnapshot {
+    pub(super) fn new(replica: &Replica, contact: Arc<LeaderContact>, fatal: Arc<FirstFatalError>) -> Self {
+        Self {
+            local: Arc::clone(&replica.local),
+            snapshots: replica.store.snapshots.clone(),
+            raft: replica.raft.clone(),
+            contact,
+            fatal,
+            receiver: tokio::sync::Mutex::default(),
+            progress: Mutex::default(),
+            failure: Mutex::default(),
+        }
+    }
+
     fn progress(&self) -> MutexGuard<'_, Option<Progress>> {
         self.progress.lock()
     }
@@ -79,7 +99,7 @@ impl IncomingSnapshot {
     }
 
     /// Records an error of the disk, and returns the response for the leader.
-    fn fail(&self, parts: &Parts, offer: Offer, stored_bytes: u64, error: &io::Error) -> Response {
+    fn fail(&self, offer: Offer, stored_bytes: u64, error: &io::Error) -> Response {
         let size = bytes(offer.head.bytes);
         tracing::warn!(target: THROTTLED, %error, "cannot store the snapshot of {size} from member {}", offer.from);
 
@@ -89,20 +109,20 @@ impl IncomingSnapshot {
             cause: error.to_string(),
             is_disk_full: error.kind() == io::ErrorKind::StorageFull,
             stored_bytes,
-            at: parts.leader.env.now(),
+            at: self.local.env.now(),
         });
         Response::Refused(format!("the snapshot cannot be stored: {error}"))
     }
 
     /// Fails if the disk was full, and still lacks the space. The free space alone proves nothing: root may use more, and a file
     /// system may compress.
-    async fn check_space(&self, parts: &Parts, needed_bytes: u64) -> io::Result<()> {
+    async fn check_space(&self, needed_bytes: u64) -> io::Result<()> {
         if !self.failure().as_ref().is_some_and(|failure| failure.is_disk_full) {
             return Ok(());
         }
 
-        let directory = parts.replica.local.identity.directory().to_owned();
-        match parts.leader.env.disk_io().run(move |disk| disk.space(&directory)).await {
+        let directory = self.local.identity.directory().to_owned();
+        match self.local.env.disk_io().run(move |disk| disk.space(&directory)).await {
             Ok(Some(space)) if space.free_bytes < needed_bytes => {
                 let cause = format!("its disk has only {} of free space", bytes(space.free_bytes));
                 Err(io::Error::new(io::ErrorKind::StorageFull, cause))
@@ -115,17 +135,17 @@ impl IncomingSnapshot {
         self.progress().as_ref().is_some_and(|progress| progress.offer.is_same_file(offer))
     }
 
-    pub(super) async fn begin(&self, parts: &Parts, offer: Offer) -> Response {
+    pub(super) async fn begin(&self, offer: Offer) -> Response {
         let mut receiver = self.receiver.lock().await;
         let (from, size) = (offer.from, bytes(offer.head.bytes));
         if !self.is_receiving(&offer) {
             *receiver = None;
-            if installed(parts, &offer).is_some() {
+            if self.installed(&offer).is_some() {
                 *self.progress() = None;
                 return Response::SnapshotContinue;
             }
-            if let Err(error) = self.check_space(parts, offer.head.bytes).await {
-                return self.fail(parts, offer, 0, &error);
+            if let Err(error) = self.check_space(offer.head.bytes).await {
+                return self.fail(offer, 0, &error);
             }
             tracing::info!("receiving a snapshot of {size} from member {from}");
         } else if let Some(receiver) = &*receiver {
@@ -136,27 +156,22 @@ impl IncomingSnapshot {
         }
 
         let received_bytes = receiver.as_ref().map_or(0, SnapshotReceiver::received_bytes);
-        let advanced_at = parts.leader.env.now();
+        let advanced_at = self.local.env.now();
         *self.progress() = Some(Progress { offer: offer.clone(), received_bytes, advanced_at });
         if receiver.is_none() {
-            match parts.replica.store.snapshots.receive().await {
+            match self.snapshots.receive().await {
                 Ok(created) => *receiver = Some(created),
-                Err(error) => return self.fail(parts, offer, 0, &error),
+                Err(error) => return self.fail(offer, 0, &error),
             }
         }
         Response::SnapshotContinue
     }
 
-    pub(super) async fn write_chunk(
-        &self,
-        parts: &Parts,
-        offer: Option<Offer>,
-        chunk: SnapshotChunk,
-    ) -> Response {
+    pub(super) async fn write_chunk(&self, offer: Option<Offer>, chunk: SnapshotChunk) -> Response {
         let mut slot = self.receiver.lock().await;
         let Some(offer) = offer else { return Response::Refused(NOT_BEGUN.to_owned()) };
         let Some(receiver) = slot.as_mut().filter(|_| self.is_receiving(&offer)) else {
-            let is_needless = installed(parts, &offer).is_some();
+            let is_needless = self.installed(&offer).is_some();
             return if is_needless {
                 Response::SnapshotContinue
             } else {
@@ -169,7 +184,7 @@ impl IncomingSnapshot {
         if let Err(error) = receiver.write_chunk(chunk.offset, chunk.bytes).await {
             *slot = None;
             return match is_in_order {
-                true => self.fail(parts, offer, end, &error),
+                true => self.fail(offer, end, &error),
                 // This member has restarted, or has deleted the earlier chunks.
                 false => Response::Refused(format!("a chunk of the snapshot was not stored: {error}")),
             };
@@ -177,17 +192,17 @@ impl IncomingSnapshot {
 
         let received_bytes = receiver.received_bytes();
         self.failure().take_if(|failure| received_bytes > failure.stored_bytes);
-        *self.progress() = Some(Progress { offer, received_bytes, advanced_at: parts.leader.env.now() });
+        *self.progress() = Some(Progress { offer, received_bytes, advanced_at: self.local.env.now() });
         Response::SnapshotContinue
     }
 
-    pub(super) async fn install(&self, parts: &Parts, offer: Option<Offer>) -> Response {
+    pub(super) async fn install(&self, offer: Option<Offer>) -> Response {
         let mut slot = self.receiver.lock().await;
         let Some(offer) = offer else { return Response::Refused(NOT_BEGUN.to_owned()) };
         let Some(receiver) = slot.take_if(|_| self.is_receiving(&offer)) else {
             // The response to the last attempt was lost. Raft ignores a snapshot that it has, and still checks the vote.
-            return match installed(parts, &offer) {
-                Some(file) => pass_to_raft(parts, offer.head, file).await,
+            return match self.installed(&offer) {
+                Some(file) => self.pass_to_raft(offer.head, file).await,
                 None => Response::Refused(NOT_BEGUN.to_owned()),
             };
         };
@@ -200,19 +215,19 @@ impl IncomingSnapshot {
             ));
         }
         let response = match receiver.finish().await {
-            Ok(file) => pass_to_raft(parts, offer.head.clone(), file).await,
+            Ok(file) => self.pass_to_raft(offer.head.clone(), file).await,
             // Written by a newer release: this member cannot follow the leader any more.
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                 let reason = format!("the snapshot cannot be used: {error}");
-                parts.fatal.report(&reason);
+                self.fatal.report(&reason);
                 return Response::Refused(reason);
             }
-            Err(error) => return self.fail(parts, offer, received, &error),
+            Err(error) => return self.fail(offer, received, &error),
         };
 
         *self.progress() = None;
         *self.failure() = None;
-        if installed(parts, &offer).is_some() {
+        if self.installed(&offer).is_some() {
             tracing::info!(
                 "installed the snapshot of {} from member {}",
                 bytes(offer.head.bytes),
@@ -246,18 +261,16 @@ impl IncomingSnapshot {
     }
 
     /// Deletes an unfinished snapshot that no leader resumes, or when the member stops.
-    pub(super) async fn delete_abandoned(parts: Arc<Parts>) {
-        let incoming = &parts.incoming_snapshot;
+    pub(super) async fn delete_abandoned(self: Arc<Self>) {
         loop {
-            let is_stopping = parts.stop.run_until_cancelled(sleep(EXPIRY_INTERVAL)).await.is_none();
-            let mut receiver = incoming.receiver.lock().await;
+            let is_stopping = self.local.stop.run_until_cancelled(sleep(EXPIRY_INTERVAL)).await.is_none();
+            let mut receiver = self.receiver.lock().await;
             if is_stopping {
                 *receiver = None;
                 return;
             }
 
-            let abandoned =
-                incoming.progress().take_if(|progress| progress.advanced_at.elapsed() >= KEPT_FOR);
+            let abandoned = self.progress().take_if(|progress| progress.advanced_at.elapsed() >= KEPT_FOR);
             if let Some(Progress { offer, .. }) = abandoned
                 && receiver.take().is_some()
             {
@@ -265,24 +278,24 @@ impl IncomingSnapshot {
             }
         }
     }
-}
 
-/// Returns this member's current snapshot, if it has the offered state.
-fn installed(parts: &Parts, offer: &Offer) -> Option<SnapshotFile> {
-    let current = parts.replica.store.snapshots.current()?;
-    (current.meta == offer.head.meta).then_some(current.file)
-}
+    /// Returns this member's current snapshot, if it has the offered state.
+    fn installed(&self, offer: &Offer) -> Option<SnapshotFile> {
+        let current = self.snapshots.current()?;
+        (current.meta == offer.head.meta).then_some(current.file)
+    }
 
-async fn pass_to_raft(parts: &Parts, head: SnapshotHead, file: SnapshotFile) -> Response {
-    let at = parts.leader.env.now();
-    let snapshot = Snapshot { meta: head.meta, snapshot: file };
-    match parts.replica.raft.install_full_snapshot(head.vote, snapshot).await {
-        Ok(response) => {
-            if response.vote == head.vote {
-                parts.contact.accepted(head.vote, at);
+    async fn pass_to_raft(&self, head: SnapshotHead, file: SnapshotFile) -> Response {
+        let at = self.local.env.now();
+        let snapshot = Snapshot { meta: head.meta, snapshot: file };
+        match self.raft.install_full_snapshot(head.vote, snapshot).await {
+            Ok(response) => {
+                if response.vote == head.vote {
+                    self.contact.accepted(head.vote, at);
+                }
+                Response::SnapshotInstalled(response)
             }
-            Response::SnapshotInstalled(response)
+            Err(error) => Response::Refused(error.to_string()),
         }
-        Err(error) => Response::Refused(error.to_string()),
     }
 }

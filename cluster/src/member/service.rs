@@ -56,15 +56,15 @@ impl Service for PeerSession {
             }),
             Request::SnapshotBegin(head) => {
                 let offer = self.offer.insert(Offer { from, head }).clone();
-                answer(async move { parts.incoming_snapshot.begin(&parts, offer).await })
+                answer(async move { parts.incoming_snapshot.begin(offer).await })
             }
             Request::SnapshotChunk(chunk) => {
                 let offer = self.offer.clone();
-                answer(async move { parts.incoming_snapshot.write_chunk(&parts, offer, chunk).await })
+                answer(async move { parts.incoming_snapshot.write_chunk(offer, chunk).await })
             }
             Request::SnapshotFinish => {
                 let offer = self.offer.take();
-                answer(async move { parts.incoming_snapshot.install(&parts, offer).await })
+                answer(async move { parts.incoming_snapshot.install(offer).await })
             }
             Request::Propose(command, actor) => answer(async move {
                 parts.replica.peers.forwarded_at().insert(from, parts.leader.env.now());

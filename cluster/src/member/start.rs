@@ -112,6 +112,7 @@ pub(super) async fn start(
     });
     let authority_keeper =
         AuthorityKeeper::new(first_write.clone(), Arc::clone(&reporter), Arc::clone(&proposer));
+    let incoming_snapshot = IncomingSnapshot::new(&replica, Arc::clone(&contact), Arc::clone(&fatal));
     let parts = Arc::new(Parts {
         reader: Reader::start(raft.clone(), leader.clone()),
         read_pool,
@@ -137,7 +138,7 @@ pub(super) async fn start(
         queries: Arc::default(),
         tls_reporter: TlsReporter::default(),
         problems: ProblemBoard::default(),
-        incoming_snapshot: IncomingSnapshot::default(),
+        incoming_snapshot: Arc::new(incoming_snapshot),
         authority_keeper: Arc::new(authority_keeper),
         introduced: CancellationToken::new(),
         port_closed: CancellationToken::new(),
@@ -242,7 +243,7 @@ fn spawn_tasks(parts: &Arc<Parts>, listener: Box<dyn Listener>) {
     spawn_health_tasks(parts);
     spawn_membership_tasks(parts);
     tokio::spawn(watch_for_failure(Arc::clone(parts)).boxed());
-    tokio::spawn(IncomingSnapshot::delete_abandoned(Arc::clone(parts)).boxed());
+    tokio::spawn(Arc::clone(&parts.incoming_snapshot).delete_abandoned().boxed());
     tokio::spawn(disk_watch::watch_files(Arc::clone(parts)).boxed());
     tokio::spawn(disk_watch::run(Arc::clone(parts)).boxed());
 }

@@ -98,6 +98,13 @@ impl Membership {
         turn.map_err(|_| MembershipError::Unknown("another change is in progress".to_owned()))
     }
 
+    async fn roll_call(
+        &self,
+        suffices: impl Fn(&RollCall) -> bool + Sync,
+    ) -> Result<RollCall, MembershipError> {
+        RollCall::take(&self.raft, &self.observer, &self.proposer, self.timing.stall_limit(), suffices).await
+    }
+
     /// Returns the other voters that do not respond to heartbeats, if this member leads.
     pub(super) fn silent_voters(&self) -> Vec<PeerAddress> {
         let Ok(metrics) = self.metrics_as_leader() else { return Vec::new() };
@@ -201,7 +208,7 @@ impl Membership {
     }
 
     async fn still_runs(&self, id: MemberId) -> Result<bool, MembershipError> {
-        let roll_call = RollCall::take(self, |call| call.has(id.0)).await?;
+        let roll_call = self.roll_call(|call| call.has(id.0)).await?;
         Ok(roll_call.has(id.0) || answers(&self.metrics_as_leader()?, id))
     }
 
@@ -217,8 +224,7 @@ impl Membership {
 
         let mut voters = next_voters(metrics);
         voters.insert(id.0);
-        let roll_call =
-            RollCall::take(self, |call| call.has(id.0) && call.check_majority(&voters).is_ok()).await?;
+        let roll_call = self.roll_call(|call| call.has(id.0) && call.check_majority(&voters).is_ok()).await?;
         // A few large entries can take long on a slow link.
         if !roll_call.has(id.0) && answers(&self.metrics_as_leader()?, id) {
             return Ok(MemberProgress { id, step: MemberStep::CatchingUp, behind: behind.max(Some(1)) });
@@ -276,7 +282,7 @@ impl Membership {
         }
         let mut voters = next_voters(&self.metrics_as_leader()?);
         voters.remove(&id.0);
-        RollCall::take(self, |call| call.check_majority(&voters).is_ok()).await?.check_majority(&voters)
+        self.roll_call(|call| call.check_majority(&voters).is_ok()).await?.check_majority(&voters)
     }
 
     /// Returns the members that have the whole log, and so can take over leadership: `to`, or any. Fails if there is none.
@@ -294,7 +300,7 @@ impl Membership {
             (targets.is_empty() || targets.iter().any(|id| call.has(*id)))
                 && targets.iter().all(|id| call.has(*id) || !responsive.contains(id))
         };
-        let roll_call = RollCall::take(self, suffices).await?;
+        let roll_call = self.roll_call(suffices).await?;
 
         let storing = Vec::from_iter(targets.iter().copied().filter(|id| roll_call.has(*id)).map(MemberId));
         Err(refused(match to {

@@ -4,12 +4,14 @@
 //! last one, and one whose disk hangs acknowledges the next.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use super::changes::Membership;
 use crate::error::MembershipError;
+use crate::leader::{Observer, Proposer};
+use crate::raft::Raft;
 use crate::raft_types::Metrics;
 
 /// The members that have stored a new entry.
@@ -21,16 +23,18 @@ impl RollCall {
     /// # Errors
     /// This member does not lead, or cannot commit and so cannot tell who works. The caller retries.
     pub(super) async fn take(
-        membership: &Membership,
+        raft: &Raft,
+        observer: &Observer,
+        proposer: &Proposer,
+        stall_limit: Duration,
         suffices: impl Fn(&Self) -> bool + Sync,
     ) -> Result<Self, MembershipError> {
-        let Membership { raft, observer, proposer, timing, .. } = membership;
         let term = observer.lead().ok_or(MembershipError::NotLeader(None))?;
         let last_before = observer.metrics().last_log_index;
 
         let started = Instant::now();
         proposer.test_commit(Some(term)).await.map_err(|_| MembershipError::NotLeader(None))?;
-        let waiting = raft.wait(Some(started.elapsed() + timing.stall_limit()));
+        let waiting = raft.wait(Some(started.elapsed() + stall_limit));
         let _ = waiting.metrics(|metrics| suffices(&Self::of(metrics, last_before)), "roll call").await;
 
         let roll_call = Self::of(&raft.metrics().borrow_watched(), last_before);

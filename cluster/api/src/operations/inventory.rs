@@ -18,7 +18,6 @@ use crate::access::Caller;
 use crate::access::issued::IssuedToken;
 use crate::api::Api;
 use crate::error::HttpError;
-use crate::restore::versions_in_use;
 use crate::token::{Role, TOKENS_MAX, TokenHash};
 
 const COMMAND_MAX_BYTES: usize = 8 << 10;
@@ -103,7 +102,7 @@ pub(crate) async fn record_deployment(
 }
 
 fn commands_in_use(state: &State, ns: &NamespaceName) -> DeployCommands {
-    let in_use = versions_in_use(state, ns);
+    let in_use = state.versions_in_use(ns);
     let mut commands: DeployCommands =
         state.resource(ns.as_str()).map(|stored| stored.value).unwrap_or_default();
     commands.versions.retain(|version, _| in_use.contains(version));

@@ -11,7 +11,7 @@ use kenger_cluster::state::{Command, ConfigWrite, ResourceWrite, State, Typed};
 use kenger_types::config::{API_TOKENS, ConfigValue, ValueType};
 use kenger_types::token::Rights;
 use kenger_types::webhook::WebhookStatus;
-use kenger_types::{Invalid, NamespaceName, ServiceVersion, Share, Timestamp};
+use kenger_types::{Invalid, Timestamp};
 
 pub use self::reverted::reverted;
 use crate::access::api_tokens;
@@ -161,16 +161,6 @@ pub fn open_access(state: &State, now: Timestamp) -> Vec<String> {
     let webhook = state.resource::<WebhookStatus>(WebhookStatus::RESOURCE);
     open.extend(webhook.map(|webhook| format!("the webhook to {}", webhook.value.origin)));
     open
-}
-
-/// Returns the versions that have a node, or a share of the namespace's requests. Backups keep their commands.
-pub fn versions_in_use(state: &State, ns: &NamespaceName) -> BTreeSet<ServiceVersion> {
-    let Some(namespace) = state.namespace(ns) else { return BTreeSet::new() };
-    let shares = namespace.split.iter().flat_map(|split| split.shares.iter());
-    let serving = shares.filter(|(_, share)| *share > Share::NONE).map(|(version, _)| version.clone());
-    serving
-        .chain(state.nodes_of(namespace.id).filter_map(|node| node.metadata.version()?.parse().ok()))
-        .collect()
 }
 
 /// Returns whether a state has an issued token of this name.

@@ -1,7 +1,7 @@
 //! Questions about the versions of a namespace's nodes.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kenger_types::policy::Policy;
 use kenger_types::reason::{self, Reason};
@@ -10,7 +10,7 @@ use kenger_types::rollout::RolloutState;
 use kenger_types::split::OTHER_VERSIONS;
 use kenger_types::standing::Standings;
 use kenger_types::version_check::VersionCheck;
-use kenger_types::{NamespaceId, NamespaceName, Node, NodeStatus, ServiceVersion};
+use kenger_types::{NamespaceId, NamespaceName, Node, NodeStatus, ServiceVersion, Share};
 
 use super::State;
 use crate::record::NamespaceRecord;
@@ -31,6 +31,16 @@ impl State {
             *weights.entry(node.version()).or_default() += u64::from(node.weight().get());
         }
         weights
+    }
+
+    /// Returns the versions that have a node, or a share of the namespace's requests. Backups keep their commands.
+    pub fn versions_in_use(&self, ns: &NamespaceName) -> BTreeSet<ServiceVersion> {
+        let Some(namespace) = self.namespace(ns) else { return BTreeSet::new() };
+        let shares = namespace.split.iter().flat_map(|split| split.shares.iter());
+        let serving = shares.filter(|(_, share)| *share > Share::NONE).map(|(version, _)| version.clone());
+        serving
+            .chain(self.nodes_of(namespace.id).filter_map(|node| node.metadata.version()?.parse().ok()))
+            .collect()
     }
 
     /// Returns which versions of a namespace may serve. Not for `apply`, which does not know policies.

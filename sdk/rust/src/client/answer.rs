@@ -1,4 +1,4 @@
-//! Classifies HTTP responses: whether the request was carried out, refused, or perhaps carried out.
+//! Reads and classifies HTTP responses: whether the request was carried out, refused, or perhaps carried out.
 
 use std::time::Duration;
 
@@ -9,7 +9,11 @@ use kenger_types::review::Hazard;
 use kenger_types::{ApiError, ErrorCode, Reason, Revision};
 use serde::Deserialize;
 
-use crate::transport::SendError;
+use super::progress::Progress;
+use crate::transport::{AnyTransport, RequestBuilder, SendError, TransportResponse};
+
+/// The size limit of a response in bytes.
+pub const RESPONSE_MAX_BYTES: usize = 256 << 20;
 
 /// A complete response.
 #[derive(Debug)]
@@ -45,6 +49,26 @@ impl RawAnswer {
     fn number(&self, name: &str) -> Option<u64> {
         self.headers.get(name)?.to_str().ok()?.parse().ok()
     }
+}
+
+/// Sends a request and reads the whole response.
+pub(super) async fn exchange(
+    transport: &AnyTransport,
+    request: RequestBuilder,
+    progress: &Progress,
+) -> Result<RawAnswer, SendError> {
+    let TransportResponse { status, headers, body: mut chunks } = transport.send(request).await?;
+    progress.record();
+
+    let mut body = Vec::new();
+    while let Some(chunk) = chunks.next().await? {
+        if body.len() + chunk.len() > RESPONSE_MAX_BYTES {
+            return Err(SendError::Lost(format!("the response is larger than {RESPONSE_MAX_BYTES} bytes")));
+        }
+        body.extend_from_slice(&chunk);
+        progress.record();
+    }
+    Ok(RawAnswer { status, headers, body })
 }
 
 /// The reason why one endpoint did not carry out a request.

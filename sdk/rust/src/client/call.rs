@@ -11,17 +11,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::answer::{AttemptError, RawAnswer, check_response};
+use super::answer::{AttemptError, RawAnswer, check_response, exchange};
 use super::failover::Attempt;
 pub(super) use super::failover::{CallError, Repeat};
 use super::failures::into_error;
 use super::progress::Progress;
 use super::{Answer, Client, Consistency};
-use crate::transport::{AnyTransport, RequestBuilder, SendError, TransportResponse};
+use crate::transport::RequestBuilder;
 use crate::{Endpoint, Error};
-
-/// The size limit of a response in bytes.
-pub const RESPONSE_MAX_BYTES: usize = 256 << 20;
 
 /// A request that is not yet bound to an endpoint.
 #[derive(Debug)]
@@ -180,26 +177,6 @@ impl Client {
 
 fn no_response(timeout: Duration) -> AttemptError {
     AttemptError::Unknown(None, format!("no response within {timeout:.0?}"))
-}
-
-/// Sends a request and reads the whole response.
-pub(super) async fn exchange(
-    transport: &AnyTransport,
-    request: RequestBuilder,
-    progress: &Progress,
-) -> Result<RawAnswer, SendError> {
-    let TransportResponse { status, headers, body: mut chunks } = transport.send(request).await?;
-    progress.record();
-
-    let mut body = Vec::new();
-    while let Some(chunk) = chunks.next().await? {
-        if body.len() + chunk.len() > RESPONSE_MAX_BYTES {
-            return Err(SendError::Lost(format!("the response is larger than {RESPONSE_MAX_BYTES} bytes")));
-        }
-        body.extend_from_slice(&chunk);
-        progress.record();
-    }
-    Ok(RawAnswer { status, headers, body })
 }
 
 /// Decodes the `data` of an envelope.

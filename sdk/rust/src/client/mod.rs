@@ -33,11 +33,11 @@ use std::{fmt, io};
 
 use http::header::HeaderValue;
 
+pub use answer::RESPONSE_MAX_BYTES;
 pub(crate) use answer::{AttemptError, check_response};
 pub use audit::HistoryQuery;
 pub use backup::BackupDownload;
 pub use builder::{ATTEMPT_TIMEOUT_DEFAULT, CONNECT_TIMEOUT_DEFAULT, ClientBuilder, TIMEOUT_DEFAULT};
-pub use call::RESPONSE_MAX_BYTES;
 pub use config::ConfigQuery;
 pub use gateway::{GatewayFeed, GatewayNode};
 pub use nodes::NodeQuery;

@@ -13,8 +13,7 @@ use kenger_types::api::path;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::Client;
-use super::answer::AttemptError;
-use super::call::exchange;
+use super::answer::{AttemptError, exchange};
 use super::failures::{Failures, into_error, suggest_reconnecting};
 use super::progress::Progress;
 use crate::transport::{RequestBuilder, SendError};

@@ -8,7 +8,8 @@ use kenger_types::step_report::PageState;
 use super::relevance::relevant;
 use super::verdict::Subject;
 use crate::Arm;
-use crate::measure::ledger::{Account, Ledger};
+use crate::measure::account::Account;
+use crate::measure::ledger::Ledger;
 use crate::measure::signal::{Signal, requests, successes};
 
 /// A path has changed from this [surprise](crate::measure::rate::Rate::surprise) on, a chance of 1 in 20.

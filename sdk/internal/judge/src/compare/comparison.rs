@@ -3,7 +3,7 @@
 use kenger_types::outcome::Counter;
 
 use crate::Arm;
-use crate::measure::ledger::Account;
+use crate::measure::account::Account;
 use crate::measure::rate::Rate;
 use crate::measure::signal::{Signal, confirmed_successes};
 

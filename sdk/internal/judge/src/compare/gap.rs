@@ -11,9 +11,10 @@ use super::population::Populations;
 use super::relevance::{EQUAL_SHARE, FORM_REDIRECTS_MIN, relevant};
 use super::trend::WARM_UPS_MIN;
 use super::verdict::Subject;
+use crate::measure::account::{Account, Arms};
 use crate::measure::calls::is_direct;
 use crate::measure::cohort::INDEPENDENT;
-use crate::measure::ledger::{Account, Arms, Ledger};
+use crate::measure::ledger::Ledger;
 use crate::measure::meter::OTHER_PATHS;
 use crate::measure::rate::Rate;
 use crate::measure::signal::{

@@ -2,8 +2,8 @@
 
 use super::comparison::Comparison;
 use super::population::Populations;
+use crate::measure::account::Account;
 use crate::measure::cohort::INDEPENDENT;
-use crate::measure::ledger::Account;
 use crate::measure::rate::Rate;
 use crate::measure::signal::{Outcomes, Signal};
 use crate::{Arm, EXAMPLES_MAX, add_example};

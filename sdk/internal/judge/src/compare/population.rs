@@ -5,8 +5,9 @@
 
 use super::comparison::Comparison;
 use super::relevance::Relevance;
+use crate::measure::account::Account;
 use crate::measure::cohort::INDEPENDENT;
-use crate::measure::ledger::{Account, Ledger};
+use crate::measure::ledger::Ledger;
 use crate::measure::rate::Rate;
 use crate::measure::signal::{Signal, requests};
 

@@ -4,7 +4,8 @@ use kenger_types::Share;
 use kenger_types::outcome::{Counter, Counts, Outcome};
 
 use crate::Arm;
-use crate::measure::ledger::{Account, Arms, Ledger};
+use crate::measure::account::{Account, Arms};
+use crate::measure::ledger::Ledger;
 use crate::measure::rate::{CLEAR_Z, Rate};
 use crate::measure::signal::{Outcomes, Signal, TOLERATED_RATIO, settled, successes};
 

@@ -9,7 +9,8 @@ use kenger_types::step_report::OutcomeDetail;
 
 use super::population::Population;
 use super::relevance::relevant;
-use crate::measure::ledger::{Account, Arms, Ledger};
+use crate::measure::account::{Account, Arms};
+use crate::measure::ledger::Ledger;
 use crate::measure::rate::Rate;
 use crate::measure::signal::{Signal, requests};
 use crate::{Arm, EXAMPLES_MAX, add_example};

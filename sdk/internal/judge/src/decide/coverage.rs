@@ -12,7 +12,8 @@ use kenger_types::step_report::{PageState, StepReport};
 use crate::Pattern;
 use crate::compare::gap::{self, GapKind};
 use crate::compare::verdict;
-use crate::measure::ledger::{Account, Ledger};
+use crate::measure::account::Account;
+use crate::measure::ledger::Ledger;
 use crate::measure::meter::{History, OTHER_PATHS, without_query};
 use crate::measure::signal::{settled, successes};
 

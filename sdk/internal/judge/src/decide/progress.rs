@@ -10,7 +10,7 @@ use super::promotion::Lack;
 use crate::compare::analysis::Analysis;
 use crate::compare::population::Population;
 use crate::compare::verdict::{self, Subject};
-use crate::measure::ledger::{Account, Arms};
+use crate::measure::account::{Account, Arms};
 use crate::measure::observation::Observation;
 use crate::measure::signal::{Outcomes, Signal, requests, settled, successes};
 

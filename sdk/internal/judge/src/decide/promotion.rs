@@ -11,8 +11,9 @@ use crate::Arm;
 use crate::compare::comparison::Comparison;
 use crate::compare::population::Populations;
 use crate::compare::relevance::{Relevance, relevant};
+use crate::measure::account::{Account, Arms};
 use crate::measure::cohort::INDEPENDENT;
-use crate::measure::ledger::{Account, Arms, Ledger};
+use crate::measure::ledger::Ledger;
 use crate::measure::observation::Observation;
 use crate::measure::rate::Rate;
 use crate::measure::signal::{

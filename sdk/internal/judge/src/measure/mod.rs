@@ -1,9 +1,10 @@
 //! Counts what each version does.
 //!
 //! A gateway's [`meter`] counts one outcome per request, by [`cohort`] of clients and by path pattern. The reports of all direct callers
-//! become one more report in [`calls`]. The leader receives the reports as an [`observation`], and the [`ledger`] sums them.
+//! become one more report in [`calls`]. The leader receives the reports as an [`observation`], and the [`ledger`] sums them in an [`account`] each.
 //! A [`signal`] reads a [`rate`] of bad requests from these sums.
 
+pub(crate) mod account;
 pub(crate) mod burst;
 pub(crate) mod calls;
 pub(crate) mod cohort;

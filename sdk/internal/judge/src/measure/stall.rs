@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use kenger_types::outcome::{Counter, Counts, LATENCY_BOUNDS};
 
-use super::ledger::Account;
+use super::account::Account;
 use super::signal::{OVERDUE_REPEATEDLY_BOUND, requests, settled};
 
 /// A check that is slow more often than once in this many requests shows no stall.
