@@ -42,29 +42,6 @@ pub struct RolloutOptions {
     pub diverted: BTreeSet<String>,
 }
 
-/// The fields of [`RolloutOptions`], grouped by the schemas V4, V5 and V6 that first stored them. No public interface: it
-/// changes with each new option.
-#[doc(hidden)]
-pub type StoredFields = (
-    (Vec<HealthPath>, BTreeSet<AllowedChange>, bool, bool),
-    (BTreeSet<String>, Vec<TextRule>, Vec<MetricQuery>),
-    BTreeSet<String>,
-);
-
-// Only this crate can name all fields, so that a new option does not compile until it is stored.
-#[doc(hidden)]
-impl RolloutOptions {
-    pub fn into_stored_fields(self) -> StoredFields {
-        let Self { checks, allow, no_retry, no_cookie, accepted, texts, queries, diverted } = self;
-        ((checks, allow, no_retry, no_cookie), (accepted, texts, queries), diverted)
-    }
-
-    pub fn from_stored_fields(fields: StoredFields) -> Self {
-        let ((checks, allow, no_retry, no_cookie), (accepted, texts, queries), diverted) = fields;
-        Self { checks, allow, no_retry, no_cookie, accepted, texts, queries, diverted }
-    }
-}
-
 impl RolloutOptions {
     /// Maximum number of synthetic checks.
     pub const CHECKS_MAX: usize = 8;
