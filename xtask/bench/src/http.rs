@@ -8,7 +8,7 @@ use serde_json::Value;
 
 /// Longest answer, in bytes.
 const ANSWER_MAX_BYTES: u64 = 256 << 20;
-const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Address and token of a server.
 #[derive(Debug, Clone)]

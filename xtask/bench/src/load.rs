@@ -50,7 +50,7 @@ pub(super) fn ctl(lab: &Lab, endpoints: &[String], words: &[&str]) -> Result<Vec
 
 fn ctl_command(lab: &Lab, endpoints: &[String], words: &[&str]) -> Command {
     let mut command = Command::new(&lab.kenger);
-    command.arg("ctl").args(words).args(["--endpoints", &endpoints.join(",")]).env("KENGER_TOKEN", TOKEN);
+    command.args(["ctl", "--endpoints", &endpoints.join(",")]).args(words).env("KENGER_TOKEN", TOKEN);
     command
 }
 

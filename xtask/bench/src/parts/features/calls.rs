@@ -1,4 +1,4 @@
-//! Times the reports of direct callers on the leader. Each caller has a connection and reports as often as it is told, as an SDK does.
+//! Times the reports of direct callers on the leader and a follower. Each caller has a connection and reports as often as it is told, as an SDK does.
 
 use std::error::Error;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -33,15 +33,22 @@ pub(super) fn measure(lab: &Lab, processes: usize) -> Result<Vec<Cost>, String> 
     // SDKs use the first member of their list, so all may report to the leader.
     let mut callers = Callers { member: leader.address, rollout, all: Vec::new(), reports: 0 };
     callers.report(processes, WARM_UP_SECONDS)?;
-    let before_us = cpu_us(leader_pid)?;
+    let follower_pid = members.pids().into_iter().find(|pid| *pid != leader_pid).ok_or("no follower")?;
+    let before_us = [cpu_us(leader_pid)?, cpu_us(follower_pid)?];
     callers.report(processes, SECONDS)?;
-    let cpu_us = (cpu_us(leader_pid)? - before_us) / f64::from(SECONDS);
+    let after_us = [cpu_us(leader_pid)?, cpu_us(follower_pid)?];
 
     let sent = 2 * callers.reports;
     wait_until("all calls are counted", COUNT_LIMIT, || {
         listed(&leader).is_ok_and(|it| it["now"]["direct_calls"] == sent)
     })?;
-    Ok(vec![Cost::new("a second of a rollout with direct callers", format!("{processes} processes"), cpu_us)])
+
+    let cost = |(index, member): (usize, &str)| {
+        let what = format!("a second of a rollout with direct callers, on {member}");
+        let cpu_us = (after_us[index] - before_us[index]) / f64::from(SECONDS);
+        Cost::new(what, format!("{processes} processes"), cpu_us)
+    };
+    Ok(["the leader", "a follower"].into_iter().enumerate().map(cost).collect())
 }
 
 fn listed(leader: &Server) -> Result<Value, String> {

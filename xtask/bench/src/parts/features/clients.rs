@@ -22,6 +22,8 @@ use crate::load::ctl;
 const VIEWED: &str = "viewed";
 /// One pick takes less time than reading the clock.
 const PICKS_PER_CALL: usize = 100;
+/// Lines of the imported `.env` file.
+const VARIABLES: usize = 50;
 const PYTHON_CLIENT: &str = "xtask/bench/src/parts/features/python_client.py";
 
 pub(super) fn measure(store: &Store<'_>, plan: &Plan) -> Result<Vec<Cost>, String> {
@@ -42,22 +44,31 @@ pub(super) fn measure(store: &Store<'_>, plan: &Plan) -> Result<Vec<Cost>, Strin
 fn kengerctl(store: &Store<'_>, plan: &Plan) -> Result<Vec<Cost>, String> {
     let lab = store.members.lab();
     let run = |words: &[&str]| ctl(lab, &store.members.endpoints(), words);
-    let export = lab.write("export.toml", &String::from_utf8_lossy(&run(&["export"])?))?;
-    let export = export.to_string_lossy();
+    let save = |name, text: &str| lab.write(name, text).map(|path| path.to_string_lossy().into_owned());
+    let export = save("export.toml", &String::from_utf8_lossy(&run(&["export"])?))?;
+    let entries =
+        save("config.toml", &String::from_utf8_lossy(&run(&["config", "export", "--show-secrets"])?))?;
+    let variables: String = (0..VARIABLES).map(|n| format!("NAME_{n}=\"value {n}\"\n")).collect();
+    let variables = save("app.env", &variables)?;
 
-    let commands: [(&str, &[&str]); 5] = [
+    let commands: &[(&str, &[&str])] = &[
         ("nodes of a service", &["node", "list", "s0"]),
         ("a key", &["config", "get", "consul/s0/k0"]),
         ("all nodes", &["node", "list"]),
         ("export", &["export"]),
         ("apply without changes", &["apply", &export]),
+        ("review of a route", &["route", "set", "s0.example.com/new", "s0", "--dry-run"]),
+        ("export of all keys", &["config", "export", "--hide-secrets"]),
+        ("import of all keys without changes", &["config", "import", &entries]),
+        ("import of a .env file without changes", &["config", "import", &variables, "--prefix", "app."]),
+        ("a program with two prefixes", &["config", "exec", "app.", "consul/s0/", "--", "true"]),
     ];
-    let size = format!("{} routes and {} nodes", store.services, store.nodes());
-    let cost = |(what, words)| {
+    let size = format!("{} routes, {} nodes and {} keys", store.services, store.nodes(), store.keys());
+    let cost = |&(what, words): &(&str, &[&str])| {
         let cpu_us = time(ended_children_us, plan, |_| run(words).map(drop))?;
         Ok(Cost::new(format!("kengerctl, {what}"), &size, cpu_us))
     };
-    commands.into_iter().map(cost).collect()
+    commands.iter().map(cost).collect()
 }
 
 fn ended_children_us() -> Result<f64, String> {

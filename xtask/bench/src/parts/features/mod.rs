@@ -8,6 +8,7 @@ mod cost;
 mod files;
 mod reports;
 mod requests;
+mod reviews;
 mod store;
 mod waiting;
 
@@ -46,5 +47,6 @@ fn with_store(lab: &Lab, plan: &Plan, services: usize) -> Result<Vec<Cost>, Stri
     let mut costs = requests::measure(&store, plan)?;
     costs.extend(waiting::measure(&store, plan)?);
     costs.extend(clients::measure(&store, plan)?);
+    costs.extend(reviews::measure(&store, plan)?);
     Ok(costs)
 }

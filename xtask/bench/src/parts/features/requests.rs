@@ -5,12 +5,15 @@ use serde_json::{Value, json};
 use super::cost::{Cost, time_process};
 use super::store::{NODE_PORT, Store, consul_node, host, native_node};
 use crate::Plan;
-use crate::http::Server;
+use crate::http::{CALL_TIMEOUT, Server};
 use crate::parts::discovery::grpc_address;
 use crate::parts::discovery::nacos::BlockingClient;
 
-/// The name, the path, and a string that the response must have.
+/// The name, the path, and a string that the response must have, or [`NOT_FOUND`].
 type Read = (&'static str, &'static str, &'static str);
+
+/// Stands for an empty response with status 404.
+const NOT_FOUND: &str = "";
 
 const READS: &[Read] = &[
     ("nodes of a service", "/api/upstream/node/list?ns=s0", "127.1.0.1"),
@@ -18,6 +21,7 @@ const READS: &[Read] = &[
     ("keys with a prefix", "/api/config/list?prefix=consul/s0/", "s0/k0"),
     ("search for a key", "/api/config/search?key=consul/s0/k0", "s0/k0"),
     ("a page of the audit log", "/api/audit/list?limit=10", "entries"),
+    ("the history of a key", "/api/audit/list?limit=10&key=consul/s0/k0", "entries"),
     ("problems", "/api/cluster/problems", "data"),
     ("metrics", "/metrics", "kenger_"),
     ("all nodes", "/api/upstream/node/list", "127.1.0.1"),
@@ -34,6 +38,7 @@ const CONSUL_READS: &[Read] = &[
     ("Consul, health of a node", "/v1/health/node/127.1.0.1", "passing"),
     ("Consul, services of a node", "/v1/catalog/node/127.1.0.1", "s0"),
     ("Consul, keys with a prefix", "/v1/kv/s0/?recurse", "s0/k0"),
+    ("Consul, keys with an empty prefix", "/v1/kv/none/?recurse", NOT_FOUND),
     ("Consul, all services", "/v1/catalog/services", "s0"),
 ];
 
@@ -59,9 +64,11 @@ pub(super) fn measure(store: &Store<'_>, plan: &Plan) -> Result<Vec<Cost>, Strin
 }
 
 fn time_read(server: &Server, pid: u32, (_, path, expected): &Read, plan: &Plan) -> Result<f64, String> {
-    time_process(pid, plan, |_| match server.call("GET", path, &Value::Null)?.body.contains(expected) {
-        true => Ok(()),
-        false => Err(format!("{path}: the response lacks {expected}")),
+    let status = if *expected == NOT_FOUND { 404 } else { 200 };
+    time_process(pid, plan, |_| match server.get(path, CALL_TIMEOUT) {
+        Ok(response) if response.status == status && response.body.contains(expected) => Ok(()),
+        Ok(response) => Err(format!("{path}: unexpected response {} {}", response.status, response.body)),
+        Err(error) => Err(format!("{path}: {error}")),
     })
 }
 
@@ -76,6 +83,9 @@ fn writes(store: &Store<'_>, plan: &Plan) -> Result<Vec<(&'static str, f64)>, St
     let weight = |n| json!({"ns": "s0", "host": host(0), "port": NODE_PORT, "weight": 1 + n % 2});
     let heartbeat = |_| json!({"ns": "s0", "host": host(0), "port": NODE_PORT});
     let value = |n: usize| json!({"key": "consul/s0/k0", "value": n.to_string()});
+    let secret = |n: usize| json!({"put": [{"key": "password", "value": n.to_string(), "value_type": "str", "secret": true}]});
+    let pause =
+        |n| json!({"ns": "s1", "pause": {"version": "v2", "cause": {"failure": format!("exit {n}")}}});
     let route = |n| {
         let spec = json!({"redirect": format!("https://s0.example.com/{n}")});
         json!({"put": [{"kind": "route", "name": "moved.example.com", "spec": spec}]})
@@ -98,6 +108,8 @@ fn writes(store: &Store<'_>, plan: &Plan) -> Result<Vec<(&'static str, f64)>, St
         ("a route", post("/api/resource/batch", &route)?),
         ("a key", post("/api/config/update", &value)?),
         ("a key, with a token for its prefix", time(&with_grant, "POST", "/api/config/update", &value)?),
+        ("a secret", post("/api/config/batch", &secret)?),
+        ("a paused deployment", post("/api/inventory/pause", &pause)?),
         ("Consul, a key", put("/v1/kv/s0/k1", &|n| json!(n))?),
     ])
 }
