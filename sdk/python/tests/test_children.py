@@ -241,6 +241,9 @@ def test_a_child_keeps_the_inherited_state_if_its_token_is_revoked_or_its_view_c
         in_child(lambda: watch.close() or print(watch.get(key)))
 
         client._http.post("/api/token/revoke", {{"name": "revoked-parent"}})
+        # The wait ends while the view's thread is still logging the denial.
+        import logging
+        logging.getLogger("kengerkit").addFilter(lambda record: "reconnecting" in record.msg and time.sleep(1))
         in_child(lambda: print(watch.wait().get(key), type(watch.error).__name__))
     """
     assert run_code(cluster.urls[0], code).split() == ["inherited", "inherited", "AuthenticationError"]

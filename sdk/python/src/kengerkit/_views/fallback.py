@@ -26,6 +26,8 @@ class Fallback(Generic[State]):
         self.is_inherited = False
         self.has_asked_members = False
         self.has_member_state = False
+        #: Why the token was rejected. It is set before an inherited state is accepted, so that a reader finds both.
+        self.denial: Optional[Exception] = None
         self._subject = subject
         self._feed = feed
         self._cache = cache
@@ -33,7 +35,6 @@ class Fallback(Generic[State]):
         self._first_asked_at: Optional[float] = None
         self._has_asked_in_time = False
         self._knows_outage: Optional[bool] = None
-        self._is_denied = False
         self._has_warned = False
         # A signal handler may read the view.
         self._lock = threading.RLock()
@@ -92,10 +93,10 @@ class Fallback(Generic[State]):
         newest = self.newest
         return newest if newest and newest.source is Source.MEMBER and not is_expired(newest.current_at) else None
 
-    def deny(self) -> None:
+    def deny(self, error: Exception) -> None:
         """The token was rejected. Only a view that is in use keeps its state, as it does after any error."""
         with self._lock:
-            self._is_denied = True
+            self.denial = error
             self.is_accepted |= self.is_inherited
             if not self.is_accepted:
                 self.newest = None
@@ -117,5 +118,5 @@ class Fallback(Generic[State]):
 
     def _offer(self, snapshot: Snapshot[State]) -> None:
         with self._lock:
-            if not self._is_denied and (self.newest is None or snapshot.is_newer_than(self.newest)):
+            if self.denial is None and (self.newest is None or snapshot.is_newer_than(self.newest)):
                 self.newest = snapshot

@@ -87,7 +87,7 @@ class Replica(Generic[State]):
     @property
     def error(self) -> Optional[Exception]:
         if self.failure is None and self.fallback.is_accepted and self.current is None:
-            return TimeoutError(NO_RESPONSE)
+            return self.fallback.denial or TimeoutError(NO_RESPONSE)
         return self.failure
 
     @property
@@ -163,7 +163,7 @@ class Replica(Generic[State]):
     def fail(self, error: Exception, file_name: str) -> None:
         self._failing_since = min(self._failing_since, time.monotonic())
         if is_denial(error):
-            self.fallback.deny()
+            self.fallback.deny(error)
             self.cache.delete(file_name)
         elif self.current is None:
             self.fallback.load_file()
@@ -202,7 +202,7 @@ class Replica(Generic[State]):
         if self.current is None and not self.is_closed:
             fallback.load_file()
             if fallback.newest:
-                fallback.warn(self.failure or NO_RESPONSE)
+                fallback.warn(self.failure or fallback.denial or NO_RESPONSE)
                 fallback.is_accepted = True
 
     def publish(self) -> None:
