@@ -71,9 +71,9 @@ struct Options {
     /// Measure this `kenger` instead of making a release build.
     #[arg(long, value_name = "PROGRAM")]
     program: Option<PathBuf>,
-    /// Compare with this `kenger`, such as an earlier build, in the parts `gateway`, `front-door` and `tls`.
+    /// Also measure this `kenger`, such as an earlier release, in the parts up to `lookups`, `tls`, `gateway` and `front-door`.
     #[arg(long, value_name = "PROGRAM")]
-    earlier: Option<PathBuf>,
+    other: Option<PathBuf>,
     /// Number of killed leaders.
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=200))]
     failover_rounds: Option<u16>,
@@ -163,7 +163,7 @@ struct Plan {
     /// The smaller size of the part `features`.
     usual_services: usize,
     /// Another program to compare with.
-    earlier: Option<PathBuf>,
+    other: Option<PathBuf>,
 }
 
 impl Plan {
@@ -185,7 +185,7 @@ impl Plan {
             nodes: 100_000,
             services: 1_000,
             usual_services: 100,
-            earlier: options.earlier.clone(),
+            other: options.other.clone(),
         };
         let mut plan = if options.quick { full.shortened() } else { full };
         plan.proxy_rounds = options.proxy_rounds.map_or(plan.proxy_rounds, usize::from);

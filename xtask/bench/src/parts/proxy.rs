@@ -37,7 +37,7 @@ pub(crate) fn run(lab: &Lab, members: &Members<'_>, plan: &Plan) -> Result<Vec<R
         members.register_with(ROLLOUT_NAMESPACE, *node, 100, &serde_json::json!({"version": version}))?;
     }
     let mut load = Load::new(&nodes).map_err(|error| format!("the nodes do not start: {error}"))?;
-    let started = load.serve_during(|| start(lab, members, &nodes, plan.earlier.as_deref()))?;
+    let started = load.serve_during(|| start(lab, members, &nodes, plan.other.as_deref()))?;
     let mut rows = Vec::new();
     for case in CASES {
         let is_large = case.answer_bytes == LARGE;
@@ -91,13 +91,13 @@ fn start(
     lab: &Lab,
     members: &Members<'_>,
     nodes: &[SocketAddr],
-    earlier: Option<&Path>,
+    other: Option<&Path>,
 ) -> Result<Vec<Started>, String> {
     let mut started = Vec::new();
     for (name, ns, program) in [
         ("gateway", NAMESPACE, Some(&*lab.kenger)),
         ("rollout", ROLLOUT_NAMESPACE, Some(&*lab.kenger)),
-        ("earlier", NAMESPACE, earlier),
+        ("other", NAMESPACE, other),
     ] {
         let Some(program) = program else { continue };
         let (process, address) = members.gateway(&format!("edge-{name}"), ns, pinned(program))?;

@@ -1,5 +1,6 @@
 //! Measures durable writes, heartbeats and lookups, beside etcd's JSON gateway and its gRPC API.
 
+use std::iter::once;
 use std::net::SocketAddr;
 
 use serde_json::json;
@@ -43,6 +44,21 @@ struct Loads<'a> {
     etcd: &'a [(&'static str, &'a [&'a str])],
 }
 
+/// A cluster of one build of Kenger, and what its rows add to their name.
+type Build<'a> = (&'a Members<'a>, &'static str);
+
+/// Calls `measure` with these members and, if the plan has another build, with a new cluster of that.
+fn with_builds(
+    members: &Members<'_>,
+    plan: &Plan,
+    measure: impl FnOnce(&[Build<'_>]) -> Result<Vec<Row>, String>,
+) -> Result<Vec<Row>, String> {
+    let lab = plan.other.as_deref().map(|kenger| members.lab().nested("other", kenger)).transpose()?;
+    let other = lab.as_ref().map(Members::start).transpose()?;
+    let other = other.as_ref().map(|other| (other, ", other build"));
+    measure(&Vec::from_iter(once((members, "")).chain(other)))
+}
+
 pub(crate) fn writes(
     lab: &Lab,
     members: &Members<'_>,
@@ -59,7 +75,7 @@ pub(crate) fn writes(
             ("gRPC", &["grpc", "--method", GRPC_PUT, "--message", &put]),
         ],
     };
-    loads.compare(lab, members, etcd, plan)
+    with_builds(members, plan, |builds| loads.compare(lab, builds, etcd, plan))
 }
 
 /// Measures the latency of one client at the leader.
@@ -69,31 +85,45 @@ pub(crate) fn lone_write(
     etcd: Option<&Cluster<'_, Etcd>>,
     plan: &Plan,
 ) -> Result<Vec<Row>, String> {
+    with_builds(members, plan, |builds| compare_lone_writes(lab, builds, etcd, plan))
+}
+
+fn compare_lone_writes(
+    lab: &Lab,
+    builds: &[Build<'_>],
+    etcd: Option<&Cluster<'_, Etcd>>,
+    plan: &Plan,
+) -> Result<Vec<Row>, String> {
     let duration = plan.run_time();
     let put = put_message();
-    let leader = [members.leader_endpoint()?];
-    let run = |words: &[&str]| {
+    let run = |leader: String, words: &[&str]| {
         let words = [words, &["--clients", "1", "--duration", &duration]].concat();
-        bench(lab, &leader, &[], &words).map(|report| report.latency_ms("p50"))
+        bench(lab, &[leader], &[], &words).map(|report| report.latency_ms("p50"))
     };
 
-    let mut ours = Vec::new();
+    let mut ours = vec![Vec::new(); builds.len()];
     let mut theirs = Vec::new();
     for _ in 0..plan.rounds {
-        ours.push(run(&["register"])?);
+        for ((members, _), runs) in builds.iter().zip(&mut ours) {
+            runs.push(run(members.leader_endpoint()?, &["register"])?);
+        }
         let Some(etcd) = etcd else { continue };
         let target = etcd.leader_endpoint()?;
-        theirs.push(run(&["grpc", "--method", GRPC_PUT, "--message", &put, "--targets", &target])?);
+        let words = ["grpc", "--method", GRPC_PUT, "--message", &put, "--targets", &target];
+        theirs.push(run(target.clone(), &words)?);
     }
 
-    let ratio = median(ours.iter().zip(&theirs).map(|(ours, theirs)| ours / theirs));
-    let mut row = Row::new("latency of a lone write", format!("p50 {:.2} ms", median(ours)));
-    if let Some(etcd) = etcd {
-        row = row.compared_with(format!("etcd {} gRPC p50 {:.2} ms", etcd.version(), median(theirs)), ratio);
-    }
-    Ok(vec![
-        row.conditions(format!("one connection to the leader; {} × {duration}, interleaved", plan.rounds)),
-    ])
+    let row = |((_, suffix), ours): (&Build<'_>, Vec<f64>)| {
+        let ratio = median(ours.iter().zip(&theirs).map(|(ours, theirs)| ours / theirs));
+        let mut row =
+            Row::new(format!("latency of a lone write{suffix}"), format!("p50 {:.2} ms", median(ours)));
+        if let Some(etcd) = etcd {
+            let theirs = median(theirs.iter().copied());
+            row = row.compared_with(format!("etcd {} gRPC p50 {theirs:.2} ms", etcd.version()), ratio);
+        }
+        row.conditions(format!("one connection to the leader; {} × {duration}, interleaved", plan.rounds))
+    };
+    Ok(builds.iter().zip(ours).map(row).collect())
 }
 
 fn put_message() -> String {
@@ -125,7 +155,7 @@ pub(crate) fn heartbeats(
         kenger: &["heartbeat", "--nodes", "1000"],
         etcd: &[("JSON", &json), ("gRPC", &grpc)],
     };
-    loads.compare(lab, members, etcd, plan)
+    with_builds(members, plan, |builds| loads.compare(lab, builds, etcd, plan))
 }
 
 /// Uses dedicated clusters, which hold nothing but the services.
@@ -133,11 +163,22 @@ pub(crate) fn lookups(lab: &Lab, has_etcd: bool, plan: &Plan) -> Result<Vec<Row>
     let lab = lab.nested("lookups", &lab.kenger)?;
     let members = Members::start(&lab)?;
     let etcd = has_etcd.then(|| Cluster::<Etcd>::start(&lab)).transpose()?;
+    with_builds(&members, plan, |builds| compare_lookups(&lab, builds, etcd.as_ref(), plan))
+}
+
+fn compare_lookups(
+    lab: &Lab,
+    builds: &[Build<'_>],
+    etcd: Option<&Cluster<'_, Etcd>>,
+    plan: &Plan,
+) -> Result<Vec<Row>, String> {
     for service in 0..plan.services {
         let name = FIRST_NUMBER + service;
         for node in 0..SERVICE_NODES {
             let address = SocketAddr::from(([127, 128, 0, node], 20_000 + service as u16));
-            members.register_with(&format!("s{name}"), address, 100, &json!({ "version": "v1" }))?;
+            for (members, _) in builds {
+                members.register_with(&format!("s{name}"), address, 100, &json!({ "version": "v1" }))?;
+            }
             etcd.iter().try_for_each(|etcd| etcd.put(&format!("{name}/{node}"), VALUE))?;
         }
     }
@@ -148,7 +189,7 @@ pub(crate) fn lookups(lab: &Lab, has_etcd: bool, plan: &Plan) -> Result<Vec<Row>
     let compare = |what, kenger: &[&str], range: &str| {
         let grpc = ["grpc", "--method", "etcdserverpb.KV/Range", "--message", range, &numbers];
         let loads = Loads { what, conditions: &conditions, kenger, etcd: &[("gRPC", &grpc)] };
-        loads.compare(&lab, &members, etcd.as_ref(), plan)
+        loads.compare(lab, builds, etcd, plan)
     };
 
     let mut rows = compare("linearizable lookups", &["lookup", "--existing"], GRPC_RANGE)?;
@@ -166,30 +207,37 @@ pub(crate) fn empty_requests(lab: &Lab, members: &Members<'_>, plan: &Plan) -> R
         kenger: &["http", "--path", "/healthz", "--targets", &targets],
         etcd: &[],
     };
-    loads.compare(lab, members, None, plan)
+    loads.compare(lab, &[(members, "")], None, plan)
 }
 
 impl Loads<'_> {
+    /// The program of `lab` generates the load for all servers.
     fn compare(
         &self,
         lab: &Lab,
-        members: &Members<'_>,
+        builds: &[Build<'_>],
         etcd: Option<&Cluster<'_, Etcd>>,
         plan: &Plan,
     ) -> Result<Vec<Row>, String> {
         let duration = plan.run_time();
-        let run = |pids: &[u32], words: &[&str]| {
-            bench(lab, &members.endpoints(), pids, &[words, &["--duration", &duration]].concat())
+        let run = |endpoints: &[String], pids: &[u32], words: &[&str]| {
+            bench(lab, endpoints, pids, &[words, &["--duration", &duration]].concat())
         };
 
-        let mut ours = Vec::new();
+        let mut ours = vec![Vec::new(); builds.len()];
         let mut theirs: Vec<_> = self.etcd.iter().map(|&(api, words)| (api, words, Vec::new())).collect();
         for _ in 0..plan.rounds {
-            ours.push(run(&members.pids(), self.kenger)?);
+            for ((members, _), runs) in builds.iter().zip(&mut ours) {
+                runs.push(run(&members.endpoints(), &members.pids(), self.kenger)?);
+            }
             let Some(etcd) = etcd else { continue };
             let targets = etcd.endpoints().join(",");
             for (_, words, runs) in &mut theirs {
-                runs.push(run(&etcd.pids(), &[words, &["--targets", &targets][..]].concat())?);
+                runs.push(run(
+                    &etcd.endpoints(),
+                    &etcd.pids(),
+                    &[words, &["--targets", &targets][..]].concat(),
+                )?);
             }
         }
 
@@ -197,20 +245,26 @@ impl Loads<'_> {
             "64 connections, spread over three members; {}; {} × {duration}, interleaved",
             self.conditions, plan.rounds
         );
-        let row = || Row::new(self.what, rate(&ours));
-        let Some(etcd) = etcd else { return Ok(vec![row().cpu(cpu(&ours)).conditions(conditions)]) };
+        let mut rows = Vec::new();
+        for ((_, suffix), ours) in builds.iter().zip(&ours) {
+            let row = || Row::new(format!("{}{suffix}", self.what), rate(ours));
+            let Some(etcd) = etcd else {
+                rows.push(row().cpu(cpu(ours)).conditions(&conditions));
+                continue;
+            };
 
-        let compared = |(api, _, runs): &(&str, _, Vec<BenchReport>)| {
-            let ratios =
-                || ours.iter().zip(runs).map(|(ours, theirs)| ours.per_second() / theirs.per_second());
-            let range =
-                format!("ratios from {:.2} to {:.2}", quantile(ratios(), 0.0), quantile(ratios(), 1.0));
-            row()
-                .compared_with(format!("etcd {} {api} {}", etcd.version(), rate(runs)), median(ratios()))
-                .cpu(format!("{}; etcd {}", cpu(&ours), cpu(runs)))
-                .conditions(format!("{conditions}; {range}"))
-        };
-        Ok(theirs.iter().map(compared).collect())
+            rows.extend(theirs.iter().map(|(api, _, runs)| {
+                let ratios =
+                    || ours.iter().zip(runs).map(|(ours, theirs)| ours.per_second() / theirs.per_second());
+                let range =
+                    format!("ratios from {:.2} to {:.2}", quantile(ratios(), 0.0), quantile(ratios(), 1.0));
+                row()
+                    .compared_with(format!("etcd {} {api} {}", etcd.version(), rate(runs)), median(ratios()))
+                    .cpu(format!("{}; etcd {}", cpu(ours), cpu(runs)))
+                    .conditions(format!("{conditions}; {range}"))
+            }));
+        }
+        Ok(rows)
     }
 }
 

@@ -29,7 +29,7 @@ const LOADS: [Load; 2] = [
 pub(crate) fn run(lab: &Lab, plan: &Plan) -> Result<Vec<Row>, String> {
     // Each variant has a new cluster, so that all have the same history. Only the first has TLS clients.
     let mut variants: Vec<(&str, &Path)> = vec![("TLS", &lab.kenger), ("plaintext clients", &lab.kenger)];
-    variants.extend(plan.earlier.as_deref().map(|earlier| ("earlier build", earlier)));
+    variants.extend(plan.other.as_deref().map(|other| ("other build", other)));
     let labs =
         variants.iter().map(|(name, kenger)| lab.nested(name, kenger)).collect::<Result<Vec<_>, _>>()?;
     let clusters = labs.iter().map(Members::start).collect::<Result<Vec<_>, _>>()?;
@@ -55,8 +55,8 @@ pub(crate) fn run(lab: &Lab, plan: &Plan) -> Result<Vec<Row>, String> {
         rows.extend(baselines.map(|((name, _), baseline)| compare(load, &runs[0], name, baseline)));
     }
 
-    if plan.earlier.is_none() {
-        rows.push(Row::skipped("TLS between members", "needs `--earlier` with a build of release 0.3"));
+    if plan.other.is_none() {
+        rows.push(Row::skipped("TLS between members", "needs `--other` with a build of release 0.3"));
     }
     Ok(rows)
 }

@@ -60,7 +60,7 @@ impl Running {
 pub(super) fn find(lab: &Lab, plan: &Plan) -> (Vec<Contender>, Vec<&'static str>) {
     let contender = |name, product| move |program| Contender { name, product, program };
     let mut found = vec![contender("gateway", Product::Kenger)(lab.kenger.clone())];
-    found.extend(plan.earlier.clone().map(contender("earlier", Product::Kenger)));
+    found.extend(plan.other.clone().map(contender("other", Product::Kenger)));
     let mut missing = Vec::new();
     let Some(prefix) = &plan.rivals_prefix else { return (found, missing) };
 
