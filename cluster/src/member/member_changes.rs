@@ -53,7 +53,7 @@ impl Parts {
         actor: Actor,
     ) -> Result<MemberProgress, MembershipError> {
         let parts = Arc::clone(self);
-        // In a task of its own, because the caller may give up. A transfer that ends half-way would keep this member from
+        // In a dedicated task, because the caller may give up. A transfer that ends half-way would keep this member from
         // leading ever again.
         let step = tokio::spawn(async move {
             parts.audit_step(&change, actor, Box::pin(parts.take_step(&change))).await
