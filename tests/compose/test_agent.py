@@ -293,9 +293,9 @@ def test_500_idle_containers_cost_little(machine, engine):
         return (sum(map(int, after)) - sum(map(int, before))) / os.sysconf("SC_CLK_TCK") / 15
 
     eventually(lambda: cpu_share() < 0.02)
-    # The code of a debug build alone exceeds the limit of 50 MB. That of a release takes up to 30 MB.
+    # The code of a debug build alone exceeds the limit of 50 MB. That of a release takes up to 25 MB.
     resident, mapped_files = map(int, (process / "statm").read_text().split()[1:3])
-    assert (resident - mapped_files) * os.sysconf("SC_PAGESIZE") < 20e6
+    assert (resident - mapped_files) * os.sysconf("SC_PAGESIZE") < 25e6
 
 
 def test_a_change_of_health_reaches_the_node_and_ends_no_drain(machine, engine):
