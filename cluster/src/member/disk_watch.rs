@@ -16,7 +16,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const FILES_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between repeated warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
-/// The duration of a sync is the mean of at least this many.
+/// Fewer syncs in an interval say nothing about the disk.
 const SYNCS_MIN: u64 = 5;
 
 /// Runs until the member stops.
@@ -27,7 +27,9 @@ pub(super) async fn run(parts: Arc<Parts>) {
     while parts.stopping().run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_some() {
         let (count, time) = (stats.syncs() - syncs, stats.sync_time().saturating_sub(sync_time));
         (syncs, sync_time) = (syncs + count, sync_time + time);
-        let sync_micros = (count >= SYNCS_MIN).then(|| micros(time) / count);
+        // If the process or its machine is paused during a sync, that one lasts as long as the pause.
+        let without_longest = time.saturating_sub(stats.take_longest_sync());
+        let sync_micros = (count >= SYNCS_MIN).then(|| micros(without_longest) / (count - 1));
         let directory = parts.replica.local.identity.directory().to_owned();
         let measured = parts.leader.env.disk_io().run(move |disk| measure(disk, &directory)).await;
         let status = match measured {

@@ -15,6 +15,7 @@ pub(crate) struct StorageStats {
     is_busy: AtomicBool,
     sync_micros: AtomicU64,
     last_sync_micros: AtomicU64,
+    longest_sync_micros: AtomicU64,
     /// Syncs by duration: as [`SYNC_BUCKETS_MS`], and one for longer ones.
     sync_buckets: [AtomicU64; SYNC_BUCKETS_MS.len() + 1],
     appended_entries: AtomicU64,
@@ -56,6 +57,11 @@ impl StorageStats {
 
     pub(super) fn last_sync_time(&self) -> Duration {
         Duration::from_micros(self.last_sync_micros.load(Ordering::Relaxed))
+    }
+
+    /// Returns the duration of the longest sync since the previous call.
+    pub(crate) fn take_longest_sync(&self) -> Duration {
+        Duration::from_micros(self.longest_sync_micros.swap(0, Ordering::Relaxed))
     }
 
     /// Returns the number of syncs by their duration, each with the upper bound. The last bound is `Duration::MAX`.
@@ -100,6 +106,7 @@ impl StorageStats {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.sync_micros.fetch_add(micros, Ordering::Relaxed);
         self.last_sync_micros.store(micros, Ordering::Relaxed);
+        self.longest_sync_micros.fetch_max(micros, Ordering::Relaxed);
         self.appended_entries.fetch_add(entries, Ordering::Relaxed);
         self.appended_bytes.fetch_add(bytes, Ordering::Relaxed);
     }

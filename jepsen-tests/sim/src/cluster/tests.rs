@@ -66,6 +66,31 @@ fn a_leader_with_a_slow_disk_transfers_leadership_to_a_faster_member() {
 }
 
 #[test]
+fn one_long_sync_does_not_make_a_disk_slow() {
+    let scenario = |cluster: super::Cluster| async move {
+        let apis = [1, 2, 3].map(api);
+        let leader = until(&apis, |_| true).await;
+        let (disk, api) = (cluster.machine(leader).disk(), api(leader));
+        let term = api.status().await.unwrap().term;
+
+        // Each measurement covers so few syncs that the long one would raise their mean above the limit.
+        for port in 1..=20_i64 {
+            if port == 10 {
+                disk.set_sync_time(2_000..=2_000);
+            }
+            let (ns, host) = ("blog".parse().unwrap(), "192.0.2.1".parse().unwrap());
+            let node = NodeAddress { ns, host, port: port.try_into().unwrap() };
+            api.register(&node, Metadata::default()).await.acknowledged();
+            disk.reset_sync_time();
+            sleep(Duration::from_millis(1_500)).await;
+        }
+        assert_eq!(api.status().await.unwrap().term, term);
+        Ok(())
+    };
+    run(1, &settings(3), 3 * LIMIT, scenario).unwrap();
+}
+
+#[test]
 #[ignore = "slow; see `cargo xtask test NAME`"]
 fn a_power_cut_at_any_moment_of_a_recovery_keeps_the_state() {
     let scenario = |cluster: super::Cluster| async move {
