@@ -17,6 +17,8 @@ from test_releases import assert_registry_acts, assert_registry_is_whole
 
 # Where Debian's cross compiler has the C library.
 LIBRARIES = "/usr/aarch64-linux-gnu"
+# That of a Raspberry Pi 4. It lacks the instructions of ARMv8.1, which some libraries in C enable by default.
+CPU = "cortex-a72"
 SITE_PORT = 15800
 
 
@@ -25,7 +27,7 @@ def arm64(tmp_path_factory):
     """A script that runs the program. It needs no binfmt_misc, which only root can set up."""
     program = Path(os.environ["KENGER_TEST_ARM64"])
     script = tmp_path_factory.mktemp("arm64") / "kenger"
-    script.write_text(f'#!/bin/sh\nexec qemu-aarch64 -L {LIBRARIES} {shlex.quote(str(program))} "$@"\n')
+    script.write_text(f'#!/bin/sh\nexec qemu-aarch64 -cpu {CPU} -L {LIBRARIES} {shlex.quote(str(program))} "$@"\n')
     script.chmod(0o755)
     return script
 
