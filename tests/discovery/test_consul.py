@@ -39,12 +39,16 @@ def test_a_service_with_a_ttl_check_reports_its_own_status(cluster, client):
     assert client.catalog.services()[1]["c-ttl"] == ["blue"]
     assert client.catalog.service("C-TTL")[1][0]["ServicePort"] == 81
     assert client.agent.services()["c-ttl/a b"]["Port"] == 81
+
+    # As in Consul, a new TTL check is critical.
+    check = client.agent.check
+    assert passing(client, "c-ttl") == []
+    assert check.ttl_pass("service:c-ttl/a b")
     assert (passing(client, "c-ttl", tag="blue"), passing(client, "c-ttl", tag="green")) == (["c-ttl/a b"], [])
 
     def state():
         return passing(client, "c-ttl"), cluster.nodes("c-ttl")["127.0.0.2:81"]["weight"]
 
-    check = client.agent.check
     assert check.ttl_fail("service:c-ttl/a b")
     assert state() == ([], 0)
     assert check.ttl_warn("service:c-ttl/a b")
