@@ -71,10 +71,11 @@ def test_requests_outside_the_schemas_are_rejected(member: Cluster, document: Js
     document = json.loads(json.dumps(document).replace('"uniqueItems": true', '"uniqueItems": false'))
     # They accept all 64 bits of an unsigned integer, for which OpenAPI has no format.
     document = json.loads(json.dumps(document).replace('"int64"', '"uint64"'))
-    # They also accept null for a metadata value and for an optional field.
-    metadata = document["components"]["schemas"]["Metadata"]
-    metadata["additionalProperties"] = {"anyOf": [metadata["additionalProperties"], {"type": "null"}]}
-    for schema in document["components"]["schemas"].values():
+    # Null is the same as absence: for a metadata value, a part of a file's object, and an optional field.
+    schemas = document["components"]["schemas"]
+    for strings in [schemas["Metadata"], schemas["FileObject"]["properties"]["parts"]]:
+        strings["additionalProperties"] = {"anyOf": [strings["additionalProperties"], {"type": "null"}]}
+    for schema in schemas.values():
         for name, field in schema.get("properties", {}).items():
             if name not in schema.get("required", []) and '"null"' not in json.dumps(field):
                 schema["properties"][name] = {"anyOf": [field, {"type": "null"}]}
