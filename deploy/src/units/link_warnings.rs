@@ -118,7 +118,7 @@ fn switched_program(definition: &Definition) -> Option<Program> {
 }
 
 /// The path of a reused program may have no link to follow: an activated environment puts its real path into `PATH`, and a
-/// [migrated](super::legacy) record has only that.
+/// [migrated](super::release::legacy) record has only that.
 pub(super) fn inherited_program(old: &Definition, new: &Definition) -> Option<String> {
     let program = new.invocation.program.as_ref().filter(|program| !program.starts_with(&new.directory))?;
     let entries = fs::read_dir(&old.directory).ok()?.flatten();
