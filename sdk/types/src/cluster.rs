@@ -292,7 +292,7 @@ pub struct DiskStatus {
     pub free_bytes: u64,
     /// Size of the file system.
     pub total_bytes: u64,
-    /// Mean duration of a sync of the log, in microseconds. `None` if there were only a few.
+    /// Mean duration of the log's syncs except the longest, in microseconds. `None` if there were only a few.
     pub sync_micros: Option<u64>,
 }
 
